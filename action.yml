@@ -61,7 +61,7 @@ runs:
       continue-on-error: true # it has no builds for Debian; install.sh then says what to install
       uses: actions/setup-python@v6
       with:
-        python-version: "3.12"
+        python-version: "3.15"
         update-environment: false
     - shell: bash
       env:

@@ -20,8 +20,6 @@
 `stack.cli.main` prints them and exits with the code.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:

@@ -4,8 +4,6 @@ A section is a heading with some options below it. An option's first short name 
 name are shown. Its other names are second spellings: they work, but help and completion omit them.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any

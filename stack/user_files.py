@@ -75,7 +75,7 @@ def is_pipe(path: str) -> bool:
     """Whether a path is a pipe, which no other program can read once we have. Never raises."""
     try:
         return stat.S_ISFIFO(os.stat(path).st_mode)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
 
 
@@ -135,7 +135,7 @@ def _mode(path: str) -> int | None:
     """Return the type and permissions of what a path leads to; None if it is absent."""
     try:
         mode = os.stat(path).st_mode
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         nearest = path
         while nearest and not os.path.lexists(nearest):
             nearest = os.path.dirname(nearest)

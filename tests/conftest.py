@@ -1,20 +1,16 @@
 """Options and fixtures of all tests."""
 
-from __future__ import annotations
-
 import os
 
 import pytest
 from hypothesis import HealthCheck, is_hypothesis_test, settings
 from hypothesis.internal.conjecture import providers
 
-from cluster.daemon.interpreter.old_python import fix_timeouts
 from cluster.daemon.interpreter.process_settings import raise_file_limit
 from tools.lab.host import DOCKER_CLIENT
 from tools.lab.programs import tool
 from tools.support.random_cases import cases, first_seed
 
-fix_timeouts()
 raise_file_limit()  # as the daemons do, of which tests run parts; shells begin with 1024
 
 # Hypothesis would mix the literals of all imported modules into its data. The cases of a test would

@@ -30,6 +30,9 @@ jobs:
         with:
           fetch-depth: 0 # the version and the last release come from the history
           persist-credentials: false
+      - uses: actions/setup-node@v6
+        with:
+          node-version-file: .node-version
       - run: chown -R root:root . # git reads only its user's repositories
       - run: scripts/bootstrap # without its programs, scripts/check would skip tests
       - run: ${{ inputs.command }}

@@ -166,7 +166,7 @@ class Executor(Protocol):
 
     def log(
         self, task: Task, options: LogOptions, is_wanted: Callable[[], bool]
-    ) -> AsyncGenerator[list[LogLine], None]:
+    ) -> AsyncGenerator[list[LogLine]]:
         """Iterate over the log of a task's container, as many lines at a time as have arrived.
 
         Until the container has started, the log is that of the newest `pre_start` step. A followed

@@ -18,7 +18,7 @@ from cluster.runtime.task_group import TaskGroup
 PUBLISH_TIMEOUT_S = 30.0
 
 
-ReadLog = Callable[[Task, LogOptions], AsyncGenerator[list[LogLine], None]]
+ReadLog = Callable[[Task, LogOptions], AsyncGenerator[list[LogLine]]]
 """Reads a task's log, as `cluster.agent.executor.Executor.log` does."""
 
 

@@ -69,9 +69,9 @@ def _look_at(path: str) -> tuple[PathState, str]:
     """Return the state of a path and its identity; like the engine, this follows links."""
     try:
         found = Path(path).stat()
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return "missing", ""
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return "unknown", ""
     with suppress(OSError):
         boot_id = _BOOT_ID.read_text(encoding="ascii")

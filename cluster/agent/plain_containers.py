@@ -8,8 +8,6 @@ Each report lists all endpoints on the engine, so a lost report does no harm: th
 the endpoints that the next one does not list.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import suppress

@@ -5,7 +5,7 @@ Queries come with a session's messages. `cluster.dispatcher.node_queries` is the
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from cluster.agent.session import Session
 from cluster.errors import ClusterError
@@ -25,7 +25,6 @@ REPORT_TRIES: Final = 10
 REPORT_PAUSE_S: Final = 0.5
 
 Order = DiagnosisOrder | CountersOrder | ImagesOrder | PathsOrder | PortsOrder | UsageOrder
-T = TypeVar("T", bound=Order)
 _Report = Method[Any, Empty]
 
 
@@ -38,7 +37,7 @@ class QueryResponder:
         self._orders: asyncio.Queue[Order] = asyncio.Queue()
         self._received: frozenset[str] = frozenset()  # IDs of orders in the last message
 
-    def handle(
+    def handle[T: Order](
         self, kind: type[T], respond: Callable[[T], Awaitable[Any]], method: _Report
     ) -> None:
         """Carry out the orders of one kind with `respond`, and report the results by `method`."""

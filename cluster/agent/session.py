@@ -14,7 +14,7 @@ This module matches text of OpenSSL.
 import asyncio
 import random
 from collections.abc import AsyncIterator, Callable, Sequence
-from typing import Final, NamedTuple, NoReturn, TypeVar
+from typing import Final, NamedTuple, NoReturn
 
 from cluster.agent.engine_watch import Connect, DescribedNode, EngineOutage, EngineWatch
 from cluster.agent.session_times import USUAL_TIMES, SessionTimes
@@ -36,9 +36,6 @@ from cluster.rpc.methods import Method
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup, errors_in, wait_at_most
-
-Request = TypeVar("Request")
-Response = TypeVar("Response")
 
 SPREAD_PERIODS = 1.5  # over which the nodes of a large cluster spread their first attempts
 TURNED_AWAY_PERIODS = 4.0  # the longest pause after a manager had no room; it waits for six
@@ -254,7 +251,7 @@ class Session:
             grown_s *= max(1.0, self._traffic.period_s)
         return min(limit_s, grown_s) * self._rng.uniform(_SHORTEST_PAUSE_SHARE, 1.0)
 
-    async def call(
+    async def call[Request, Response](
         self, method: Method[Request, Response], request: Request, *, timeout_s: float
     ) -> Response:
         """Call a method of the manager with which a session is open.
@@ -274,7 +271,7 @@ class Session:
         """Whether this node has no session because its engine does not respond."""
         return self._opened is None and self._engine.has_outage
 
-    async def call_leader(
+    async def call_leader[Request, Response](
         self, method: Method[Request, Response], request: Request, *, timeout_s: float
     ) -> Response:
         """Call a method without a session, at one manager after the other until it is the leader.

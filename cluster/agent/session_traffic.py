@@ -9,7 +9,7 @@ import asyncio
 import itertools
 from collections.abc import Callable
 from functools import partial
-from typing import Final, NoReturn, TypeVar
+from typing import Final, NoReturn
 
 from cluster.agent.assignments import expect_sequence
 from cluster.agent.heartbeat import HeartbeatTurns, send_heartbeat
@@ -35,8 +35,6 @@ from cluster.rpc.methods import Method
 from cluster.runtime.clock import Clock, pause_ns
 from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup
-
-Request = TypeVar("Request")
 
 HEARTBEAT_PERIODS = 2.0  # until a response is late; a manager counts a node as down after four
 
@@ -155,7 +153,7 @@ class SessionTraffic:
 
         await self._worker.acknowledge_views(send)
 
-    async def _deliver(
+    async def _deliver[Request](
         self, link: NodeChannel, method: Method[Request, Empty], request: Callable[[], Request]
     ) -> None:
         """Repeat a report until the manager responds; heartbeats show whether it is gone."""

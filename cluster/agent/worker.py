@@ -141,7 +141,7 @@ class Worker:
         if difference.started or difference.updated or difference.removed:
             self._save_soon()
 
-    def log(self, task: Task, options: LogOptions) -> AsyncGenerator[list[LogLine], None]:
+    def log(self, task: Task, options: LogOptions) -> AsyncGenerator[list[LogLine]]:
         """Read a task's log, as `Executor.log` does."""
 
         def is_wanted() -> bool:

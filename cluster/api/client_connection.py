@@ -16,8 +16,6 @@ go to the engine without a look at their requests, so only administrators on the
 open them.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, field

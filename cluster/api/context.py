@@ -18,12 +18,10 @@ What a handler can rely on:
 - Work that must not stop halfway when the client disconnects goes through `run_to_completion`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager, suppress
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -55,8 +53,6 @@ from cluster.store.change import StoredObject
 from cluster.store.state import ClusterState
 from stack.engine_api.losses import NO_CONSENT, Consent
 from stack.engine_api.redaction import without_values
-
-T = TypeVar("T")
 
 
 class RequestContext(msgspec.Struct, frozen=True, kw_only=True):
@@ -246,7 +242,7 @@ class RequestContext(msgspec.Struct, frozen=True, kw_only=True):
         finally:
             task.cancel()
 
-    async def run_to_completion(self, work: Coroutine[Any, Any, T]) -> T:
+    async def run_to_completion[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run `work` and return its result; a client that hangs up does not stop it halfway.
 
         Raises:

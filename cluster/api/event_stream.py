@@ -130,7 +130,7 @@ class ClusterEvents:
     def _store(self) -> ClusterStore | None:
         try:
             return self._node.replica()
-        except (NotManager, Unavailable):  # the latter: it has just started and may lack changes
+        except NotManager, Unavailable:  # the latter: it has just started and may lack changes
             return None
 
 
@@ -237,5 +237,5 @@ async def _write_both(
 def _time_of(line: bytes) -> int:
     try:
         return int(msgspec.json.decode(line)["timeNano"])
-    except (msgspec.DecodeError, KeyError, TypeError, ValueError):
+    except msgspec.DecodeError, KeyError, TypeError, ValueError:
         return 0

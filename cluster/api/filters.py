@@ -5,8 +5,6 @@ An object must match every key. It matches a key if it matches one of the values
 have all.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping
 from typing import Any, Final
 

@@ -130,7 +130,7 @@ class ForwardedRequests:
 
     async def handle(
         self, caller: NodeIdentity, request: ForwardRequest
-    ) -> AsyncGenerator[ForwardPart, None]:
+    ) -> AsyncGenerator[ForwardPart]:
         """Yield the response to a request that another manager forwards.
 
         Raises:

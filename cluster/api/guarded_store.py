@@ -30,7 +30,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from cluster.api.tokens.token_images import TokenImages
 from cluster.commands.access.preview_tokens import narrowed
@@ -66,8 +66,6 @@ from cluster.store.change import Deleted
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction
 from stack.engine_api.losses import NO_CONSENT, Consent, Loss
-
-T = TypeVar("T")
 
 AskFirewalls = Callable[[Sequence[Node], PortsOrder], Awaitable[Mapping[NodeId, PortsReport]]]
 
@@ -128,7 +126,7 @@ class GuardedStore:
         state = self._store.view()
         return state if self._limits is None else visible(state, self._limits.token)
 
-    async def update(self, work: Callable[[Transaction], T]) -> T:
+    async def update[T](self, work: Callable[[Transaction], T]) -> T:
         """Run `work` as `ClusterStore.update` does.
 
         Raises:
@@ -166,7 +164,7 @@ class GuardedStore:
             feature.on_write(tx)
         record(tx, before, self._author, self._action)
 
-    async def _update(self, work: Callable[[Transaction], T], *, is_rehearsal: bool) -> T:
+    async def _update[T](self, work: Callable[[Transaction], T], *, is_rehearsal: bool) -> T:
         limits = self._limits
         reports: Mapping[NodeId, PortsReport] | None = None
 
@@ -247,7 +245,7 @@ class GuardedStore:
             return {}
         return await self._ask_firewalls(nodes, order_for(state, ports))
 
-    async def _with_confirmed_images(self, attempt: Callable[[], Awaitable[T]]) -> T:
+    async def _with_confirmed_images[T](self, attempt: Callable[[], Awaitable[T]]) -> T:
         """Make an attempt, and repeat it once if registries have to confirm images first."""
         try:
             return await attempt()
@@ -261,7 +259,7 @@ def _lacks_volume(losses: Iterable[Loss]) -> bool:
     return any(loss.kind == "empty" for loss in losses)
 
 
-def _as_token(
+def _as_token[T](
     work: Callable[[Transaction], T], tx: Transaction, token: DeployToken, sizes: Sizes
 ) -> T:
     """Run and check the work of a token; its errors name no object of another stack.

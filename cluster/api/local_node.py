@@ -7,8 +7,6 @@ A plain container is one that belongs to no task, as from ``docker run``. Its pl
 network is an attachment, which reserves its address there.
 """
 
-from __future__ import annotations
-
 from collections.abc import (
     AsyncGenerator,
     AsyncIterable,
@@ -19,7 +17,7 @@ from collections.abc import (
     Sequence,
 )
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol
 
 from cluster.errors import NotLeader, NotManager, Unavailable
 from cluster.metrics.page import MetricsPage
@@ -54,7 +52,6 @@ if TYPE_CHECKING:  # payloads know this module, and do no I/O
     from cluster.ca.readmission import Application
     from cluster.rpc.running_request import RunningRequest
 
-T = TypeVar("T")
 LocalState = Literal["inactive", "pending", "active", "error", "locked"]
 
 NOT_IN_SWARM = (
@@ -333,7 +330,7 @@ class LocalManager(Protocol):
         On a follower as of the last `ensure_current`.
         """
 
-    def forward(self, request: ForwardRequest) -> AsyncGenerator[ForwardPart, None]:
+    def forward(self, request: ForwardRequest) -> AsyncGenerator[ForwardPart]:
         """Send a request to the leader, and yield the parts of its response.
 
         Raises:
@@ -439,14 +436,14 @@ class LocalNode(Protocol):
     def logs(self) -> LogSource:
         """Return the source of tasks' logs; errors as with `store`."""
 
-    def part(self, kind: type[T]) -> T:
+    def part[T](self, kind: type[T]) -> T:
         """Return the object of a class that a feature has set up on this manager.
 
         Raises:
             NotManager: this node is a worker.
         """
 
-    def leading_part(self, kind: type[T]) -> T:
+    def leading_part[T](self, kind: type[T]) -> T:
         """Return the same as `part` on the leader; errors as with `store`."""
 
     async def diagnose(

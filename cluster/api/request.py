@@ -2,7 +2,7 @@
 
 import io
 from collections.abc import AsyncIterator, Callable, Mapping
-from typing import Concatenate, Final, ParamSpec, TypeVar
+from typing import Concatenate, Final
 from urllib.parse import quote, unquote, urlencode
 
 from aiohttp import web
@@ -15,9 +15,6 @@ from cluster.runtime.computation import compute
 from cluster.runtime.task_group import unavailable_after
 from stack.engine_api.losses import ACCEPT_DATA_PARAMETER, ACCEPT_PARAMETER, OF_DATA, Consent
 from stack.engine_api.well_known import LEASE_HEADER
-
-T = TypeVar("T")
-P = ParamSpec("P")
 
 MAX_BODY_BYTES: Final = 16 << 20
 
@@ -100,7 +97,7 @@ class ApiRequest:
                 await self.memory.take_for_values(self._body)
         return self._body
 
-    async def decoded(
+    async def decoded[**P, T](
         self, decode: Callable[Concatenate[bytes, P], T], *arguments: P.args, **options: P.kwargs
     ) -> T:
         """Return what `decode` makes of the body outside the event loop; raises as both do."""

@@ -59,7 +59,7 @@ class ScrapeCache:
                 if self._commit is None or self._commit[0] is not running:  # once per start
                     version = await client.version()
                     self._commit = (await client.running(), str(version.get("GitCommit") or ""))
-        except (ClusterError, TimeoutError):
+        except ClusterError, TimeoutError:
             return None
         if answer.status != HTTPStatus.OK or not isinstance(info, dict):
             return None

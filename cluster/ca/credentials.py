@@ -3,8 +3,6 @@
 `credentials_file` stores them; `cluster.rpc` authenticates connections with them.
 """
 
-from __future__ import annotations
-
 from cryptography import x509
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec

@@ -84,7 +84,7 @@ class CredentialsFile:
         """Return when the certificate expires, even while its key is locked; None if unknown."""
         try:
             return expiry_of(self._path.read_text())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
 
     def _decrypted(self, key_pem: str) -> str:

@@ -97,7 +97,7 @@ def as_written(stored: ServiceSpec) -> ServiceSpec:
     spec = replace(stored, labels=_without_own_labels(stored.labels))
     try:
         written = msgspec.json.decode(stored.labels[WRITTEN_PORTS_LABEL], type=_Ports)
-    except (msgspec.DecodeError, RecursionError):  # a user's label in a spec that predates ours
+    except msgspec.DecodeError, RecursionError:  # a user's label in a spec that predates ours
         return spec
     return _with_ports(spec, written)
 

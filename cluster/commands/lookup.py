@@ -4,7 +4,6 @@ All functions raise `NotFound` if nothing matches, and `InvalidArgument` if seve
 """
 
 from collections.abc import Callable, Iterable
-from typing import TypeVar
 
 from cluster.commands.files import File, FileKind, files_of_kind
 from cluster.errors import InvalidArgument, NotFound
@@ -16,8 +15,6 @@ from cluster.model.tasks.task import Task
 from cluster.store.state import ClusterState
 from cluster.store.table import Table
 from stack.engine_api.docker_phrases import AMBIGUOUS
-
-O = TypeVar("O", Node, Service, Task, Attachment, Network)  # noqa: E741 - the one letter stands for "object"
 
 
 def find_service(state: ClusterState, text: str) -> Service:
@@ -60,7 +57,7 @@ def find_task_or_attachment(state: ClusterState, text: str) -> Task | Attachment
         return _find(state.attachments, text, (), "task")
 
 
-def find_each(
+def find_each[O: (Node, Service, Task, Attachment, Network)](
     find: Callable[[ClusterState, str], O], state: ClusterState, texts: Iterable[str], place: str
 ) -> tuple[O, ...]:
     """Return the objects that a list names, each once.
@@ -81,7 +78,9 @@ def find_each(
     return tuple(found.values())
 
 
-def _find(table: Table[O], text: str, named: Iterable[O], kind: str) -> O:
+def _find[O: (Node, Service, Task, Attachment, Network)](
+    table: Table[O], text: str, named: Iterable[O], kind: str
+) -> O:
     if (exact := table.get(text)) is not None:
         return exact
     matches = list(named) or ([item for item in table if item.id.startswith(text)] if text else [])

@@ -3,14 +3,11 @@
 import heapq
 import itertools
 from collections import OrderedDict
-from typing import Generic, TypeVar
 
 from cluster.model.units import Timestamp
 
-K = TypeVar("K")
 
-
-class WorkQueue(Generic[K]):
+class WorkQueue[K]:
     """A de-duplicated queue: keys due now in order of arrival, others ordered by time.
 
     Adding a key that is scheduled for later makes it due now. A new time replaces the earlier one.

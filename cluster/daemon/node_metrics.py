@@ -3,8 +3,6 @@
 `cluster.api.routes.system` serves them, and adds the engine's and those of the cluster's state.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time
@@ -99,7 +97,7 @@ class NodeMetrics:
                 try:
                     async with asyncio.timeout(NETWORKS_TIMEOUT_S):
                         self._counters = await self._network_process.counters()
-                except (ClusterError, TimeoutError):
+                except ClusterError, TimeoutError:
                     self._counters = None
                 self._asked_at_s = now_s
             return self._counters

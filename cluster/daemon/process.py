@@ -4,15 +4,14 @@
 `cluster_init` and `membership_files` make one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random
 import secrets
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -73,7 +72,6 @@ from cluster.model.nodes.certificate_expiry import own_expiry
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.network.host_routes import read_host_routes
 from cluster.runtime.clock import SystemClock, pause_ns
-from cluster.runtime.lazy_property import lazy_property
 from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup, unavailable_after, wait_at_most
 from cluster.store.state import ClusterState
@@ -83,7 +81,6 @@ from stack.version import package_version
 if TYPE_CHECKING:
     from cluster.daemon.roles.manager_role import ManagerRole
 
-T = TypeVar("T")
 
 JOIN_TIMEOUT_S = 20.0
 STABLE_AFTER_S = 60.0
@@ -207,7 +204,7 @@ class NodeProcess:
 
     # -- state -------------------------------------------------------------------------------
 
-    @lazy_property
+    @cached_property
     def extensions(self) -> local_node.Extensions:
         return extensions_of(self._load_features())
 
@@ -302,10 +299,10 @@ class NodeProcess:
     def logs(self) -> local_node.LogSource:
         return self._leader().logs
 
-    def part(self, kind: type[T]) -> T:
+    def part[T](self, kind: type[T]) -> T:
         return self.manager().features.part(kind)
 
-    def leading_part(self, kind: type[T]) -> T:
+    def leading_part[T](self, kind: type[T]) -> T:
         return self._leader().features.part(kind)
 
     async def diagnose(
@@ -482,7 +479,7 @@ class NodeProcess:
                 membership = await asyncio.to_thread(
                     write_alone, self._state_dir, self._lock, self._clock, membership, request
                 )
-            except (ClusterError, FatalStorageError, OSError):
+            except ClusterError, FatalStorageError, OSError:
                 await self._start(member.membership)  # as before
                 raise
             alone = await self._start(membership)

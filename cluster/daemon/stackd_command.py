@@ -68,7 +68,7 @@ def stackd(ctx: click.Context, /, *, log_level: str, **options: Any) -> None:
         asyncio.run(run_process(process.run, TRIM_INTERVAL_S))
 
 
-def _load_features() -> Sequence["Feature"]:
+def _load_features() -> Sequence[Feature]:
     from cluster.daemon.feature_list import FEATURES  # a worker does not need them
 
     return FEATURES

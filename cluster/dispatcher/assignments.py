@@ -9,7 +9,7 @@ files may be too large for one message together, so some of them follow in furth
 from bisect import bisect
 from collections.abc import Callable, Iterable
 from itertools import accumulate
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
@@ -33,9 +33,6 @@ from cluster.store.state import ClusterState
 from stack.engine_api.anonymous_volumes import KEEPS_LABEL
 from stack.engine_api.previews import PREVIEW_LABEL
 from stack.engine_api.project_files import ARCHIVE_LABEL
-
-K = TypeVar("K", bound=str)
-V = TypeVar("V")
 
 _ARCHIVE_BYTES: Final = 8 << 20  # a message takes archives until it has this much
 _HISTORY_BYTES: Final = 16 << 20  # the first message has at most this much of replaced tasks
@@ -169,7 +166,7 @@ class Assignments:
         return difference(sent, replace(wanted, revision=self.view_revision))
 
 
-class _Needed(Generic[K, V]):
+class _Needed[K: str, V]:
     """The secrets, configs or logins of a node, and how many of its active tasks need each."""
 
     def __init__(

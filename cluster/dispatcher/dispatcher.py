@@ -32,8 +32,6 @@ The dispatcher guarantees that
 may stop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from random import Random
@@ -177,7 +175,7 @@ class Dispatcher:
 
     async def session(
         self, caller: NodeIdentity, request: SessionRequest
-    ) -> AsyncGenerator[SessionMessage, None]:
+    ) -> AsyncGenerator[SessionMessage]:
         """Register the caller, and stream what concerns it as a whole.
 
         The end of the stream does not mark the node down: it may open another one.
@@ -206,7 +204,7 @@ class Dispatcher:
 
     async def assignments(
         self, caller: NodeIdentity, request: AssignmentsRequest
-    ) -> AsyncGenerator[AssignmentsMessage, None]:
+    ) -> AsyncGenerator[AssignmentsMessage]:
         """Stream the caller's tasks and their files: the complete set, then differences."""
         term = self._leading()
         session = term.session_of(caller.node_id, request.session_id)

@@ -5,8 +5,6 @@ calls. The term registers nodes, marks silent ones down, and follows the store t
 that a change concerns.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Final

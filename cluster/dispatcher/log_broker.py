@@ -6,8 +6,6 @@ in a line of the log and does not block the reader. If the log is followed, it c
 last line when the node returns.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, Iterator, Sequence
@@ -177,7 +175,7 @@ class LogBroker:
                     order = LogOrder(log_id=reader.id, is_closed=True)
                     self._listeners[node_id].put_nowait(order)
 
-    async def orders(self, caller: NodeIdentity, _request: Empty) -> AsyncGenerator[LogOrder, None]:
+    async def orders(self, caller: NodeIdentity, _request: Empty) -> AsyncGenerator[LogOrder]:
         """Stream the orders for logs to a node."""
         orders: Orders = asyncio.Queue()
         node_id = caller.node_id

@@ -16,7 +16,7 @@ that is attached to a network without being a task.
 from bisect import insort
 from collections.abc import Iterable, Mapping
 from operator import attrgetter
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -64,10 +64,6 @@ from cluster.store.deployed_services import changed_owners
 from cluster.store.proxy import proxy_service
 from cluster.store.state import ClusterState, carried_key, place_key
 from stack.engine_api.extensions import CLUSTER_SOURCE, routes_of
-
-K = TypeVar("K")
-L = TypeVar("L")
-V = TypeVar("V")
 
 _OPEN_TO_NODES: Final = NetworkId("")
 """Stands for a network of the tasks whose ports in mode host admit all nodes."""
@@ -444,7 +440,7 @@ def tunnel_ports(state: ClusterState) -> tuple[int, int]:
     return data_port, encryption_port(cluster.spec.labels if cluster else {})
 
 
-def _put(table: dict[K, dict[L, V]], row: K, key: L, value: V | None) -> bool:
+def _put[K, L, V](table: dict[K, dict[L, V]], row: K, key: L, value: V | None) -> bool:
     """Set a value, or with None remove it; return whether that changes anything."""
     if table.get(row, {}).get(key) == value:
         return False

@@ -7,7 +7,7 @@ own. Features define the queries: which node gets which order, and what follows 
 
 import asyncio
 from collections.abc import Mapping
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -18,10 +18,8 @@ from cluster.model.units import Timestamp
 from cluster.runtime.clock import Clock
 from cluster.runtime.task_group import wait_at_most
 
-T = TypeVar("T")
 
-
-class Response(msgspec.Struct, Generic[T], frozen=True, kw_only=True):
+class Response[T](msgspec.Struct, frozen=True, kw_only=True):
     """What a node returned, and the leader's time when it sent the order and got the response."""
 
     sent_at: Timestamp
@@ -45,7 +43,7 @@ class NodeQueries:
         self._clock = clock
         self._running: list[_Query[Any]] = []
 
-    async def run(
+    async def run[T](
         self, orders: Mapping[NodeId, Order], response_type: type[T], *, timeout_s: float
     ) -> dict[NodeId, Response[T]]:
         """Send each node its order and return the responses that arrive in time.
@@ -92,7 +90,7 @@ class NodeQueries:
         return tuple(q.orders[node_id] for q in self._running if node_id in q.orders)
 
 
-class _Query(msgspec.Struct, Generic[T], eq=False):
+class _Query[T](msgspec.Struct, eq=False):
     orders: dict[NodeId, Order]  # of the nodes that have not responded
     response_type: type[T]
     sent_at: Timestamp

@@ -14,7 +14,7 @@ import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -50,7 +50,6 @@ IDLE_LINE_S: Final = 600.0
 _BULK: Final = frozenset({"archive", "export"})
 """The actions on containers that move much data."""
 
-T = TypeVar("T")
 OrderLine = Callable[[NodeId], Awaitable[object]]
 """Has the leader order a node to open a line here; returns late or never, and can be cancelled."""
 
@@ -157,7 +156,7 @@ class NodeRequests:
             await running.send_end()
             return await running.result()
 
-    async def ask(self, node: Node, step: NodeStep, kind: type[T], *, timeout_s: float) -> T:
+    async def ask[T](self, node: Node, step: NodeStep, kind: type[T], *, timeout_s: float) -> T:
         """Return the decoded result of a step; raises as `carry_out`."""
         result = await self.carry_out(node, step, timeout_s=timeout_s)
         try:
@@ -183,7 +182,7 @@ class NodeRequests:
 
     # -- for nodes ---------------------------------------------------------------------------
 
-    async def line(self, caller: NodeIdentity, _: Empty) -> AsyncGenerator[RequestOrder, None]:
+    async def line(self, caller: NodeIdentity, _: Empty) -> AsyncGenerator[RequestOrder]:
         """Stream the orders for a node, in place of an earlier line of it."""
         line = Line()
         node_id = caller.node_id
@@ -210,7 +209,7 @@ class NodeRequests:
 
     async def fetch(
         self, caller: NodeIdentity, parts: AsyncIterator[ResponsePart]
-    ) -> AsyncGenerator[RequestPart, None]:
+    ) -> AsyncGenerator[RequestPart]:
         """Send a request to the node that was ordered to fetch it, and receive the response.
 
         Raises:

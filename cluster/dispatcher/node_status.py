@@ -3,7 +3,7 @@
 import asyncio
 import ipaddress
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -14,8 +14,6 @@ from cluster.model.units import SECOND_NS, Timestamp
 from cluster.rpc.messages import SessionRequest
 from cluster.runtime.log import log
 from cluster.store.transaction import ClusterStore, Transaction
-
-T = TypeVar("T")
 
 DOWN_MESSAGE: Final = "heartbeat failure"
 LEFT_MESSAGE: Final = "the node has left the cluster"
@@ -126,7 +124,7 @@ def readable_note(note: str) -> str:
     return note[:_LONGEST_NOTE] if note.isprintable() else ""
 
 
-async def update_with_retries(store: ClusterStore, work: Callable[[Transaction], T]) -> T:
+async def update_with_retries[T](store: ClusterStore, work: Callable[[Transaction], T]) -> T:
     """Update the store, with retries while it is too busy to accept changes."""
     while True:
         try:

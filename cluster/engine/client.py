@@ -8,8 +8,6 @@ connection before it requests the version, and trusts the version only while tha
 open. The engine accepts connections in order, and closes them when it ends.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import AsyncIterator, Mapping

@@ -5,8 +5,6 @@
 Events, logs and pulls are streams of the asynchronous `client`: cancelling one closes it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import io
 import posixpath
@@ -250,7 +248,7 @@ class Engine:
                             break
                 with tarfile.open(fileobj=io.BytesIO(data), mode="r:") as archive:
                     first = archive.next()
-            except (NotFound, EngineFailure, tarfile.TarError):  # as for a path below a file
+            except NotFound, EngineFailure, tarfile.TarError:  # as for a path below a file
                 return None
             if first is None:
                 return None
@@ -518,7 +516,7 @@ class Engine:
 
     async def read_log(
         self, container: str, task_id: TaskId, options: LogOptions, *, has_terminal: bool
-    ) -> AsyncGenerator[list[LogLine], None]:
+    ) -> AsyncGenerator[list[LogLine]]:
         """Iterate over a container's log, as many lines at a time as have arrived.
 
         The lines carry the ID of the task. The log of a container with a terminal is not framed.

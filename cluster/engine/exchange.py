@@ -49,7 +49,7 @@ async def exchange(
     *,
     headers: Headers,
     body: bytes | AsyncIterator[bytes],
-) -> AsyncGenerator[Answer, None]:
+) -> AsyncGenerator[Answer]:
     """Send a request and yield the response as soon as its head has arrived.
 
     `path` is percent-encoded and has a version that the engine serves.
@@ -72,7 +72,7 @@ async def upgraded_exchange(
     headers: Headers,
     body: bytes,
     sent: AsyncIterator[bytes],
-) -> AsyncGenerator[Answer, None]:
+) -> AsyncGenerator[Answer]:
     """Send a request for an upgrade; after the engine has agreed, `sent` follows.
 
     The arguments are those of `exchange`; `headers` name the protocol.

@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Mapping
 from http import HTTPStatus
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -25,8 +25,6 @@ from cluster.model.networks.encryption import KeyStatus, NodeKey
 from cluster.model.networks.network_view import NodeView
 from cluster.model.networks.port_guard import ContainerGuards
 from cluster.model.networks.reach import Reach
-
-T = TypeVar("T")
 
 TIMEOUT_S: Final = 30.0
 """A process that has just started may have fifty networks to create."""
@@ -189,6 +187,6 @@ class NetworkProcessClient:
         return body
 
 
-def _decoded(body: bytes, kind: type[T], what: str) -> T:
+def _decoded[T](body: bytes, kind: type[T], what: str) -> T:
     with NetworkProcessFailure.wraps(f"invalid {what} of the network process", msgspec.DecodeError):
         return msgspec.json.decode(body, type=kind)

@@ -8,7 +8,7 @@ import asyncio
 import contextlib
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import Final, TypeVar
+from typing import Final
 
 import docker
 import requests
@@ -17,8 +17,6 @@ from docker.errors import APIError, DockerException
 from cluster.engine.client import EngineClient
 from cluster.engine.errors import response_error, unreachable
 from cluster.errors import ClusterError, Unavailable
-
-T = TypeVar("T")
 
 THREADS: Final = 8
 CALL_TIMEOUT_S: Final = 120.0  # on a busy engine a start may wait long for its turn
@@ -44,7 +42,7 @@ class SdkCalls:
         while self._idle:
             self._idle.pop().close()
 
-    async def call(self, work: Callable[[docker.APIClient], T]) -> T:
+    async def call[T](self, work: Callable[[docker.APIClient], T]) -> T:
         """Run `work` in a thread and return its result.
 
         If the caller is cancelled, a call on its way has `CANCEL_GRACE_S` to complete, so that its
@@ -65,7 +63,7 @@ class SdkCalls:
             await asyncio.wait({future}, timeout=CANCEL_GRACE_S)
             raise
 
-    def _run(self, work: Callable[[docker.APIClient], T], version: str) -> T:
+    def _run[T](self, work: Callable[[docker.APIClient], T], version: str) -> T:
         try:
             sdk = self._sdk_client(version)
             try:
@@ -113,7 +111,7 @@ def _root_cause(error: BaseException) -> BaseException:
     return error
 
 
-def _retrieve_error(future: asyncio.Future[T]) -> None:
+def _retrieve_error[T](future: asyncio.Future[T]) -> None:
     """Keep asyncio from logging the error of a call whose caller was cancelled."""
     if not future.cancelled():
         future.exception()

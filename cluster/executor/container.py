@@ -27,8 +27,6 @@ with the data (`replica_names`), and links SQLite files (`mounted_databases`). `
 a first start on empty storage that was interrupted. `shutdown` waits with `grace_period`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable
@@ -231,7 +229,7 @@ class ContainerController:
             await self._node.engine_networks.join(self._id(), endpoints)
         except Unavailable:
             raise  # the files stay for the next attempt
-        except (ClusterError, asyncio.CancelledError):
+        except ClusterError, asyncio.CancelledError:
             self._discard_files()
             raise
 
@@ -529,6 +527,6 @@ class ContainerController:
     async def _signal(self, signal: str) -> None:
         try:
             await self._engine.kill(self._id(), signal)
-        except (NotFound, FailedPrecondition, InvalidArgument):
+        except NotFound, FailedPrecondition, InvalidArgument:
             # it has ended meanwhile, or is paused, which SIGKILL ends
             await self._monitor.refresh(self.task.id, self.task.container_name)

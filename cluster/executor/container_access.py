@@ -61,7 +61,7 @@ class ContainerAccess:
     @asynccontextmanager
     async def open(
         self, request: ContainerRequest, sent: AsyncIterator[bytes]
-    ) -> AsyncGenerator[Answer, None]:
+    ) -> AsyncGenerator[Answer]:
         """Send a request to the engine, and yield its response.
 
         Raises:

@@ -153,7 +153,7 @@ class DockerExecutor:
 
     async def log(
         self, task: Task, options: LogOptions, is_wanted: Callable[[], bool]
-    ) -> AsyncGenerator[list[LogLine], None]:
+    ) -> AsyncGenerator[list[LogLine]]:
         async with aclosing(self._log_sources(task, options, is_wanted)) as containers:
             async for one in containers:
                 async with aclosing(read_log(self._engine, one, options)) as chunks:
@@ -162,7 +162,7 @@ class DockerExecutor:
 
     async def _log_sources(
         self, task: Task, options: LogOptions, is_wanted: Callable[[], bool]
-    ) -> AsyncGenerator[Task, None]:
+    ) -> AsyncGenerator[Task]:
         """Yield the task and its `pre_start` steps whose logs are to be read, in order.
 
         The caller reads each log to its end before it asks for the next. A log that is not followed

@@ -15,7 +15,7 @@ def old_restic_warning() -> str:
     """Return a warning if restic is older than 0.14, and "" if it is newer or missing."""
     try:
         output = subprocess.check_output(["restic", "version"], text=True, timeout=_TIMEOUT_S)
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return ""
     found = re.match(r"restic 0\.(\d+)\S*", output)
     if found is None or int(found[1]) >= _OLDEST_MINOR:

@@ -5,12 +5,9 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Hashable
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 
-class SharedCalls(Generic[T]):
+class SharedCalls[T]:
     """The calls in progress; no result is kept for callers that come later."""
 
     def __init__(self) -> None:
@@ -34,7 +31,7 @@ class SharedCalls(Generic[T]):
                 del self._calls[key]
 
 
-class _Call(Generic[T]):
+class _Call[T]:
     def __init__(self) -> None:
         self.turn = asyncio.Lock()
         self.callers = 0

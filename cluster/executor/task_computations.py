@@ -6,14 +6,12 @@ hold up neither other stacks nor the threads that a manager needs for its reques
 
 import asyncio
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 from weakref import WeakValueDictionary
 
 from cluster.model.stack import stack_of
 from cluster.model.tasks.task import Task
 from cluster.runtime.computation import compute
-
-T = TypeVar("T")
 
 _MOST_STACKS: Final = 4  # at the same time; each busy thread slows the event loop down a little
 
@@ -25,7 +23,7 @@ class TaskComputations:
         self._of_stack: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._places = asyncio.Semaphore(_MOST_STACKS)
 
-    async def run(self, task: Task, work: Callable[[], T]) -> T:
+    async def run[T](self, task: Task, work: Callable[[], T]) -> T:
         """Do as `cluster.runtime.computation.compute`, when it is the turn of the task's stack."""
         turn = self._of_stack.setdefault(stack_of(task.service_labels), asyncio.Lock())
         async with turn, self._places:

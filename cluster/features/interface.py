@@ -7,12 +7,10 @@ A feature never assigns to a member of a core object: it appends to a list, or i
 of an `ExtensionPoint`, which refuses a second feature.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from cluster.runtime.extension_point import ExtensionPoint
 from cluster.store.state import Admission
@@ -50,7 +48,6 @@ if TYPE_CHECKING:  # workers do not load the parts of managers
     from cluster.store.state import ClusterState
     from cluster.store.transaction import ClusterStore, Transaction
 
-T = TypeVar("T")
 Loop = Callable[[], Coroutine[Any, Any, None]]
 """Work that runs until it is cancelled."""
 
@@ -105,13 +102,13 @@ class _Context:
     metrics: list[Callable[[MetricsPage], Awaitable[None]]] = field(default_factory=list)
     _parts: dict[type, Any] = field(default_factory=dict)
 
-    def add(self, part: T) -> T:
+    def add[T](self, part: T) -> T:
         """Keep an object for routes and for features later in the list, and return it."""
         assert type(part) not in self._parts, f"another feature has added a {type(part).__name__}"
         self._parts[type(part)] = part
         return part
 
-    def part(self, kind: type[T]) -> T:
+    def part[T](self, kind: type[T]) -> T:
         """Return the object of a class that was added before."""
         found: T = self._parts[kind]
         return found

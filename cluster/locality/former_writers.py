@@ -7,6 +7,7 @@ the agent guards the start with `common_storage`.
 """
 
 from collections.abc import Iterator
+from functools import cached_property
 
 from msgspec.structs import replace
 
@@ -17,7 +18,6 @@ from cluster.model.stack import stack_of
 from cluster.model.tasks.task import Task
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.tasks.volume_mounts import is_shared, is_single
-from cluster.runtime.lazy_property import lazy_property
 from cluster.store.state import ClusterState, place_key
 
 
@@ -62,7 +62,7 @@ class FormerWriters:
         written = ((*_written_by(one), *self._directories_of(one)) for one in live)
         return any(storage in some for some in written)
 
-    @lazy_property
+    @cached_property
     def _by_storage(self) -> PathIndex[Task]:
         """The former writers by their storage; of a service's tasks that are to end, only one."""
         found: dict[tuple[Storage, str], Task] = {}

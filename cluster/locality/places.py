@@ -15,7 +15,7 @@ its data is transferred. A volume's content is "given" if it has only files of t
 
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from typing import NamedTuple
 
 from cluster.errors import InvalidArgument
@@ -35,7 +35,6 @@ from cluster.model.tasks.task_work import has_worked
 from cluster.model.tasks.volume_mounts import mounts_of, volumes_of
 from cluster.model.units import Timestamp
 from cluster.model.volumes.volume import VolumeHold, VolumeHome
-from cluster.runtime.lazy_property import lazy_property
 from cluster.store.state import ClusterState, carried_key
 from cluster.store.table import Table
 
@@ -299,7 +298,7 @@ class VolumePlaces:
     def _nodes_with(self, name: str) -> list[Node]:
         return _nodes_by_volume(self._state.nodes).get(name, [])
 
-    @lazy_property
+    @cached_property
     def _holds(self) -> Mapping[str, VolumeHold]:
         holds = {name: home.hold for name, home in self._homes.items() if home.hold}
         for name in sorted(unfinished_volumes(self._state) & self._homes.keys()):
@@ -308,12 +307,12 @@ class VolumePlaces:
             )
         return holds
 
-    @lazy_property
+    @cached_property
     def _unreported(self) -> list[Node]:
         """The nodes that have yet to report their volumes."""
         return [one for one in self._state.nodes if one.volumes is None and one.description]
 
-    @lazy_property
+    @cached_property
     def _services_by_volume(self) -> Mapping[str, list[ServiceId]]:
         found: defaultdict[str, list[ServiceId]] = defaultdict(list)
         for service in self._state.services:

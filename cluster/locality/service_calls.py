@@ -10,6 +10,7 @@ import re
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Set
+from functools import cached_property
 from itertools import accumulate, islice
 from typing import Final, NamedTuple
 
@@ -21,7 +22,6 @@ from cluster.model.services.service import NetworkAttachmentConfig, Service
 from cluster.model.stack import stack_of
 from cluster.model.tasks.host_names import names_of_only_replica, names_of_slot
 from cluster.model.tasks.volume_mounts import lasting_name
-from cluster.runtime.lazy_property import lazy_property
 from cluster.store.table import Table
 
 COMMAND: Final = ""
@@ -113,7 +113,7 @@ class StackCalls:
                 return [bearer for bearer in bearers if bearer.service == client] or bearers
         return []
 
-    @lazy_property
+    @cached_property
     def _directory(self) -> _Directory:
         directory = _Directory(defaultdict(dict), defaultdict(dict), {})
         for service in self.services.values():

@@ -6,7 +6,7 @@ backups are ordered by them, and they excuse a service that fails while its data
 """
 
 from collections.abc import Mapping, Set
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from typing import Final, Literal, NamedTuple
 
 from cluster.locality.graphs import cycles
@@ -15,7 +15,6 @@ from cluster.model.networks.network import Network
 from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
 from cluster.model.tasks.task_state import TaskState
-from cluster.runtime.lazy_property import lazy_property
 from cluster.store.state import ClusterState
 from cluster.store.table import Table
 from stack.engine_api.extensions import dependencies_of
@@ -68,7 +67,7 @@ class StackNeeds:
         others = (self.calls.services[name].spec for name in names)
         return sorted(other.name for other in others if own not in dependencies_of(other.labels))
 
-    @lazy_property
+    @cached_property
     def _cycles(self) -> Mapping[str, int]:
         """A number for each service, which is equal for those that need each other."""
         edges = {

@@ -10,6 +10,7 @@ is stored. `cluster.scheduler.site_places` says where the parts belong.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
+from functools import cached_property
 from operator import is_
 
 from cluster.locality.graphs import in_both_directions, joined, reached
@@ -19,7 +20,6 @@ from cluster.locality.twins import groups_of_twins
 from cluster.model.ids import ServiceId
 from cluster.model.services.service import Service
 from cluster.model.volumes.mount_policy import policy_of
-from cluster.runtime.lazy_property import lazy_property
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import dependencies_of, routes_of
 from stack.engine_api.front_proxies import ASKING_THE_ENGINE, has_routes
@@ -38,15 +38,15 @@ class StackRelations:
         """Whether these services have the very specs from which the relations were computed."""
         known = [service.spec for service in self._services.values()]
         specs = [service.spec for service in services]
-        return len(known) == len(specs) and all(map(is_, known, specs))
+        return len(known) == len(specs) and all(map(is_, known, specs, strict=True))
 
-    @lazy_property
+    @cached_property
     def twins(self) -> Related:
         """The group of each service that has twins, with the service itself."""
         groups = groups_of_twins(self._lasting, self._needs)
         return _by_member([service.id for service in group] for group in groups)
 
-    @lazy_property
+    @cached_property
     def sites(self) -> Related:
         """All parts of the site of each part, if there are several."""
         public = [name for name, service in self._services.items() if _is_public(service)]
@@ -60,7 +60,7 @@ class StackRelations:
         sites = (self._ids(parts & names) for names in joined(edges))
         return _by_member(site for site in sites if len(site) > 1)
 
-    @lazy_property
+    @cached_property
     def partners(self) -> Related:
         """The services whose data should fail over together with that of each service.
 
@@ -81,7 +81,7 @@ class StackRelations:
     def _ids(self, names: Iterable[str]) -> list[ServiceId]:
         return sorted(self._services[name].id for name in names)
 
-    @lazy_property
+    @cached_property
     def _lasting(self) -> list[Service]:
         """The replicated services that do not run to an end."""
         services = self._services.values()

@@ -17,14 +17,13 @@ node has its own, as in Docker Swarm. What is on a network file system is on no 
 storage joins, also through others, form a group.
 """
 
-from __future__ import annotations
-
 import functools
 import posixpath
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from functools import cached_property
 from itertools import islice
-from typing import Generic, Literal, NamedTuple, TypeVar
+from typing import Literal, NamedTuple
 
 import msgspec
 
@@ -48,7 +47,6 @@ from cluster.model.tasks.volume_mounts import (
     slot_order,
     slots_of,
 )
-from cluster.runtime.lazy_property import lazy_property
 from cluster.store.state import ClusterState
 from cluster.store.table import Table
 from stack.engine_api.host_paths import (
@@ -61,7 +59,6 @@ from stack.engine_api.host_paths import (
 )
 
 Kind = Literal["volume", "path", "temporary"]
-T = TypeVar("T")
 
 
 class Storage(NamedTuple):
@@ -180,7 +177,7 @@ def has_storage_of_slots(service: Service) -> bool:
     return any(use.is_of_slot and use.is_binding for use in named)
 
 
-class PathIndex(Generic[T]):
+class PathIndex[T]:
     """Values by path or volume, to find those whose storage overlaps with some other."""
 
     def __init__(self, entries: Iterable[tuple[Storage, T]]) -> None:
@@ -271,11 +268,11 @@ class StorageMap:
     def _binding(self, uses: Iterable[Use]) -> list[Use]:
         return [use for use in uses if use.is_binding and not self._elsewhere.has(use.storage)]
 
-    @lazy_property
+    @cached_property
     def _services(self) -> Mapping[ServiceId, Service]:
         return {one.id: one for one in self._all if may_have_storage(one)}
 
-    @lazy_property
+    @cached_property
     def _uses(self) -> Mapping[tuple[ServiceId, int], list[Use]]:
         return {
             (service.id, slot): self._binding(uses_of(service, slot))
@@ -283,7 +280,7 @@ class StorageMap:
             for slot in self.slots_of(service)
         }
 
-    @lazy_property
+    @cached_property
     def _services_with(self) -> Counter[Storage]:
         """How many services mount each storage."""
         mounted = {
@@ -293,12 +290,12 @@ class StorageMap:
         }
         return Counter(storage for _, storage in mounted)
 
-    @lazy_property
+    @cached_property
     def _written_paths(self) -> PathIndex[Storage]:
         written = {use.storage for uses in self._uses.values() for use in uses if use.is_written}
         return PathIndex((one, one) for one in written if one.kind == "path")
 
-    @lazy_property
+    @cached_property
     def _groups(self) -> Mapping[Storage, StorageGroup]:
         """The group of each storage: all that slots need together, directly or through others."""
         needs = {key: self._needs(uses) for key, uses in self._uses.items()}

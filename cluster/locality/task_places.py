@@ -11,6 +11,7 @@ anew do not count.
 
 from collections import defaultdict
 from collections.abc import Collection
+from functools import cached_property
 from itertools import islice
 from shlex import quote
 
@@ -34,7 +35,6 @@ from cluster.model.tasks.anonymous_volumes import anonymous_mounts_of
 from cluster.model.tasks.task import Task
 from cluster.model.tasks.volume_mounts import all_mounts
 from cluster.model.units import Timestamp
-from cluster.runtime.lazy_property import lazy_property
 from cluster.store.state import ClusterState
 from stack.engine_api.host_paths import held_paths_in, overlap
 
@@ -57,7 +57,7 @@ class TaskPlaces:
         self._suited: dict[frozenset[Storage], list[Node]] = {}  # by group
         self._renewals: dict[frozenset[Storage], Renewal] = {}  # by group
 
-    @lazy_property
+    @cached_property
     def storages(self) -> StorageMap:
         """The storage of all services."""
         return storage_map(self._state)

@@ -18,6 +18,7 @@ So a web server and its worker are no twins, but two independent databases of on
 import re
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
+from functools import cached_property
 from itertools import pairwise
 from typing import Final
 
@@ -30,7 +31,6 @@ from cluster.model.services.service import Service, ServiceSpec
 from cluster.model.stack import stack_of
 from cluster.model.tasks.volume_mounts import mounts_of
 from cluster.model.volumes.mount_policy import policy_of
-from cluster.runtime.lazy_property import lazy_property
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import routes_of
 
@@ -106,7 +106,7 @@ class _Profile:
         mounts = mounts_of(service.spec.task_template)
         self.data = {one.target: one.source for one in mounts if one.source and not one.read_only}
 
-    @lazy_property
+    @cached_property
     def images(self) -> set[str]:
         """The repository, as members are upgraded one by one, and the digest.
 
@@ -115,7 +115,7 @@ class _Profile:
         image = self._container.image
         return {repository(image), image.partition("@")[2]} - {""}
 
-    @lazy_property
+    @cached_property
     def speaking_settings(self) -> set[str]:
         """The variables whose names speak of replication, and `COMMAND` if that does."""
         names = [entry.partition("=")[0] for entry in self._container.env]
@@ -128,18 +128,18 @@ class _Profile:
     def calls(self) -> Mapping[str, Call]:
         return self._stack_calls.of(self.name)
 
-    def settings_with(self, other: "_Profile") -> set[str]:
+    def settings_with(self, other: _Profile) -> set[str]:
         """Return the settings that have the address of another service."""
         call = self.calls.get(other.name)
         return call.settings if call is not None else set()
 
-    def hints_at(self, other: "_Profile") -> bool:
+    def hints_at(self, other: _Profile) -> bool:
         return bool(self.speaking_settings or self.settings_with(other))
 
-    def has_image_of(self, other: "_Profile") -> bool:
+    def has_image_of(self, other: _Profile) -> bool:
         return not self.images.isdisjoint(other.images)
 
-    def has_other_data_at(self, other: "_Profile", path: str) -> bool:
+    def has_other_data_at(self, other: _Profile, path: str) -> bool:
         """Whether both write to a path, each to storage of its own."""
         if path not in self.data or path not in other.data:
             return False

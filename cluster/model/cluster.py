@@ -1,7 +1,5 @@
 """The cluster object: settings, certificate authority and join tokens."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Literal
 

@@ -8,11 +8,9 @@ reference cycles, and a full collection over 100,000 tasks would pause the proce
 """
 
 from collections.abc import Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
-
-T = TypeVar("T")
 
 
 class SpecStruct(
@@ -29,7 +27,7 @@ class ObjectStruct(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_def
     """A stored object or a part of one."""
 
 
-def always(value: T) -> T:
+def always[T](value: T) -> T:
     """Declare a member whose default value is encoded, too."""
     field: T = msgspec.field(default_factory=lambda: value)
     return field

@@ -5,8 +5,6 @@ clients. A deployment through the API extension ``/stacks`` also stores a revisi
 rollback can restore it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -7,8 +7,6 @@ A personal token stands for a person. It is read-only, or else makes its holder 
 It names no stacks, so code that takes it for a deploy token allows nothing.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from fnmatch import fnmatchcase

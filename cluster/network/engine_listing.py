@@ -10,14 +10,12 @@ call of the engine, which may hold locks that a listing needs.
 and its aiohttp.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ipaddress
 from collections.abc import Iterator, Mapping
 from http import HTTPStatus
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from urllib.parse import quote
 
 import msgspec
@@ -44,8 +42,6 @@ TIMEOUT_S: Final = 20.0
 _MAY_BE_STARTING: Final = ("created", "restarting")
 _BRIDGE_ID_CHARACTERS: Final = 12  # of a network's ID, in the name that the engine gives its device
 _FALSE: Final = ("0", "f", "false")  # as the engine reads an option
-
-Found = TypeVar("Found")
 
 
 class Listing(msgspec.Struct, frozen=True):
@@ -231,7 +227,7 @@ def _ports(config: _HostConfig) -> Iterator[EnginePort]:
                 )
 
 
-async def _get(engine_socket: Path, path: str, kind: type[Found]) -> Found:
+async def _get[Found](engine_socket: Path, path: str, kind: type[Found]) -> Found:
     """Return the decoded response to a GET request."""
     place = f"{engine_socket}: {path.partition('?')[0]}"
     try:

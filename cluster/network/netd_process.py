@@ -20,7 +20,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from http import HTTPStatus
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 from msgspec.structs import replace
@@ -68,8 +68,6 @@ from cluster.runtime.loop_watch import LoopWatch
 from cluster.runtime.task_group import TaskGroup, results_of, wait_at_most
 from cluster.system.netlink_socket import NETLINK_NETFILTER
 from cluster.system.systemd import notify
-
-T = TypeVar("T")
 
 VERIFY_INTERVAL_S: Final = 15.0
 RETRY_INTERVAL_S: Final = 2.0
@@ -452,7 +450,7 @@ def _why_to_avoid(network: NodeNetwork, entry: int) -> str:
     return why_to_avoid(view, watch.seen, entry, is_told_down=watch.is_told_down)
 
 
-def _decoded(request: Request, kind: type[T], what: str) -> T:
+def _decoded[T](request: Request, kind: type[T], what: str) -> T:
     with InvalidArgument.wraps(what, msgspec.DecodeError):
         return msgspec.json.decode(request.body, type=kind)
 

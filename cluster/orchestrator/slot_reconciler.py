@@ -24,6 +24,7 @@ if the node returns first. `rolling_update` decides when an outdated task that r
 """
 
 from collections.abc import Iterable
+from functools import cached_property
 
 from msgspec.structs import replace
 
@@ -41,7 +42,6 @@ from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.orchestrator.pre_start import is_first_task, steps_of_next_task
 from cluster.orchestrator.slots import Slot, SlotKey
 from cluster.orchestrator.update_failures import is_paused, policy_in_force
-from cluster.runtime.lazy_property import lazy_property
 from cluster.store.deployed_services import is_deployed_by_stack
 from cluster.store.state import ClusterState
 
@@ -330,11 +330,11 @@ class SlotReconciler:
             return False
         return latest.is_proven or bool(latest.running_since)
 
-    @lazy_property
+    @cached_property
     def _is_of_compose(self) -> bool:
         return is_deployed_by_stack(self.state, self.service.spec.name, self.service.spec.labels)
 
-    @lazy_property
+    @cached_property
     def _steps(self) -> tuple[int, ...]:
         return steps_of_next_task(self.state, self.service)
 

@@ -5,8 +5,6 @@ file with mode 0600, wrapped with the node key if autolock is on (`cluster.ca.no
 in plain text. `wal` and `snapshot_files` use them.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import secrets

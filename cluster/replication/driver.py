@@ -40,7 +40,7 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 import msgspec
 
@@ -64,8 +64,6 @@ from cluster.replication.storage import RaftStorage
 from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup, errors_in, wait_at_most
 from cluster.system.durable_files import lacks_room
-
-T = TypeVar("T")
 
 REPLY_TIMEOUT_S = 1.0
 """A member that sends nothing for this long does not respond."""
@@ -613,7 +611,7 @@ class Driver:
             self._handle_while_writing()
             self._wake.set()
 
-    async def _in_snapshot_thread(self, work: Callable[[], T]) -> T:
+    async def _in_snapshot_thread[T](self, work: Callable[[], T]) -> T:
         """Run `work` in the snapshot thread; a disk error ends `run`, whatever the caller does."""
         if self._is_stopped:
             raise Unavailable(_SHUTTING_DOWN)

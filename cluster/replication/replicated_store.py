@@ -31,15 +31,13 @@ sync of the disk. An entry can only be lost together with all after it. So when 
 all pending updates fail, and the head returns to the committed state.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -54,8 +52,6 @@ from cluster.store.change import Change, Created, Deleted, Updated
 from cluster.store.codec import decode_entry, decode_snapshot, encode_entry, encode_snapshot
 from cluster.store.state import Admission, ClusterState
 from cluster.store.transaction import Committed, Transaction
-
-T = TypeVar("T")
 
 MAX_ENTRY_BYTES: Final = MAX_MESSAGE_BYTES * 3 // 4
 """An entry that exceeds a message to the other managers would block all later ones. The rest of the
@@ -178,7 +174,7 @@ class ReplicatedStore:
         """Return the last committed state that this manager knows."""
         return self._committed
 
-    async def update(self, work: Callable[[Transaction], T]) -> T:
+    async def update[T](self, work: Callable[[Transaction], T]) -> T:
         """Run `work` on the head, and return its result when the changes are committed.
 
         Without changes, or if `work` raises, wait until all that it saw is committed, and confirm
@@ -201,7 +197,7 @@ class ReplicatedStore:
         await self._finish(transaction)
         return result
 
-    async def compute_update(self, work: Callable[[Transaction], T]) -> T:
+    async def compute_update[T](self, work: Callable[[Transaction], T]) -> T:
         """Do as `update`, but run `work` outside the event loop; later updates wait meanwhile."""
         has_work_failed = False
         try:
@@ -433,7 +429,7 @@ class ReplicatedStore:
         return "the cluster has no leader: try again, or check that a majority of managers runs"
 
 
-def _read(decode: Callable[[bytes], T], data: bytes, what: str) -> T:
+def _read[T](decode: Callable[[bytes], T], data: bytes, what: str) -> T:
     try:
         return decode(data)
     except ValueError as error:

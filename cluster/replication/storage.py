@@ -6,8 +6,6 @@
 `data_keys` and `durable_files`.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -4,18 +4,13 @@
 nodes, so that a slow client slows the other node, and the other way round.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
-from typing import Generic, TypeVar
 
 from cluster.errors import ClusterError
 
-T = TypeVar("T")
 
-
-class BoundedStream(Generic[T]):
+class BoundedStream[T]:
     """An asynchronous iterator over the items that are put into it."""
 
     def __init__(self, limit: int) -> None:

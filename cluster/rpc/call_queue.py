@@ -4,8 +4,6 @@ A gRPC server hands one call to the event loop, and the next one some turns of t
 others wait in its queue, which it does not show.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable, Mapping
 from contextlib import suppress

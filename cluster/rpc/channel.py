@@ -3,12 +3,9 @@
 The other side is `cluster.rpc.server`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Iterator
 from contextlib import contextmanager
-from typing import Generic, TypeVar
 
 import grpc
 import msgspec
@@ -21,9 +18,6 @@ from cluster.rpc.join_client import split_addr
 from cluster.rpc.methods import Method
 from cluster.rpc.settings import CHANNEL_OPTIONS, CLOCK_KEY, Options
 from cluster.runtime.clock import Clock, SystemClock
-
-Request = TypeVar("Request")
-Response = TypeVar("Response")
 
 REACH_TIMEOUT_S = 1.5
 """Long enough for a second SYN, which the kernel sends after a second."""
@@ -121,7 +115,7 @@ class NodeChannel:
                 f"manager {self.addr} did not respond to a heartbeat within {timeout_s:.1f} s"
             ) from error
 
-    async def call(
+    async def call[Request, Response](
         self, method: Method[Request, Response], request: Request, *, timeout_s: float
     ) -> Response:
         """Call a method with a single response.
@@ -141,9 +135,9 @@ class NodeChannel:
             )
         return self.decoded(method, body)
 
-    async def stream(
+    async def stream[Request, Response](
         self, method: Method[Request, Response], request: Request
-    ) -> AsyncGenerator[Response, None]:
+    ) -> AsyncGenerator[Response]:
         """Call a method with a stream of responses; closing the iterator ends the call.
 
         Raises:
@@ -161,7 +155,9 @@ class NodeChannel:
         finally:
             running.cancel()
 
-    def duplex(self, method: Method[Request, Response]) -> DuplexCall[Request, Response]:
+    def duplex[Request, Response](
+        self, method: Method[Request, Response]
+    ) -> DuplexCall[Request, Response]:
         """Call a method with a stream in each direction; an async context manager."""
         assert method.is_duplex
         remote: grpc.aio.StreamStreamMultiCallable[bytes, bytes] = self._channel.stream_stream(
@@ -189,7 +185,9 @@ class NodeChannel:
                 raise Unavailable(f"the connection to {self.addr} was closed meanwhile") from None
             raise
 
-    def decoded(self, method: Method[Request, Response], body: bytes) -> Response:
+    def decoded[Request, Response](
+        self, method: Method[Request, Response], body: bytes
+    ) -> Response:
         """Decode a response.
 
         Raises:
@@ -203,7 +201,7 @@ class NodeChannel:
             ) from error
 
 
-class DuplexCall(msgspec.Struct, Generic[Request, Response], frozen=True):
+class DuplexCall[Request, Response](msgspec.Struct, frozen=True):
     """A call with a stream in each direction; leaving the context ends it.
 
     Both directions wait for the other side: `send` until there is room, and responses that are not

@@ -10,8 +10,6 @@ Memory is limited in the same way. A client that makes the server keep more than
 *charged* for it, and if the charges of a server add up to too much, the oldest are disconnected.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import Counter

@@ -103,7 +103,7 @@ class HeartbeatServer:
                     return
         except ssl.SSLWantReadError:
             return
-        except (OSError, ClusterError):
+        except OSError, ClusterError:
             pass  # the node sends its next heartbeat through gRPC, which names the problem
         ended.set()
 
@@ -144,7 +144,7 @@ class HeartbeatConnection:
                 self._respond_by_s = None
         except TimeoutError:
             raise
-        except (OSError, ClusterError):
+        except OSError, ClusterError:
             self.close()
             return None
         return self._period_ns

@@ -6,7 +6,7 @@ other side is `cluster.rpc.join_server`.
 
 import asyncio
 import ssl
-from typing import Final, TypeVar
+from typing import Final
 
 from cluster.ca.credentials import Issued
 from cluster.ca.identity import identity_of
@@ -21,8 +21,6 @@ from cluster.rpc.tls_context import client_context, unverified_client_context
 from cluster.runtime.task_group import unavailable_after
 from cluster.store.formats import NEWEST_FORMAT
 from stack.version import package_version
-
-Response = TypeVar("Response", bound=join_messages.JoinResponse)
 
 _REDIRECTS: Final = 3
 _TIMEOUT_S: Final = 10.0
@@ -99,7 +97,7 @@ async def request_certificate(
     raise LeaderRedirect("the cluster has no leader: try again", "")
 
 
-async def _send(
+async def _send[Response: join_messages.JoinResponse](
     addr: str, context: ssl.SSLContext, request: join_messages.JoinRequest, expected: type[Response]
 ) -> Response:
     """Return the manager's response, or raise the error that it sends."""

@@ -5,15 +5,13 @@ A message is one frame: its length in 4 bytes, most significant first, and a Mes
 """
 
 import asyncio
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 import msgspec
 
 from cluster.ca.credentials import Issued
 from cluster.model.nodes.node import Availability
 from cluster.model.spec_struct import ObjectStruct
-
-Message = TypeVar("Message")
 
 _LENGTH_BYTES: Final = 4
 _MAX_FRAME_BYTES: Final = 64 * 1024
@@ -89,7 +87,7 @@ async def write_frame(writer: asyncio.StreamWriter, message: JoinRequest | JoinR
     await writer.drain()
 
 
-async def read_frame(reader: Reader, decoder: msgspec.msgpack.Decoder[Message]) -> Message:
+async def read_frame[Message](reader: Reader, decoder: msgspec.msgpack.Decoder[Message]) -> Message:
     """Read one message of a kind.
 
     Raises:

@@ -14,8 +14,6 @@ data and not HTTP text: the node checks it, and builds the request to its engine
 All of these are wire formats: nodes of different versions exchange them during an upgrade.
 """
 
-from typing import Generic, TypeVar
-
 import msgspec
 
 from cluster.model.audit import AuditedChange, Author
@@ -41,8 +39,6 @@ from cluster.model.tasks.task import Task, TaskStatus
 from cluster.model.units import DurationNs, Timestamp
 from cluster.model.volumes.volume import NodeVolume, VolumeBackup
 from cluster.raft.messages import InstallSnapshot, Message
-
-Report = TypeVar("Report")
 
 
 class ManagerAddress(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -113,7 +109,7 @@ class SessionMessage(ObjectStruct, frozen=True, kw_only=True, gc=False):
     log_retention: LogRetention = LogRetention()
 
 
-class ReportRequest(ObjectStruct, Generic[Report], frozen=True, kw_only=True, gc=False):
+class ReportRequest[Report](ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The node's response to an order."""
 
     order_id: str

@@ -4,7 +4,7 @@
 """
 
 from dataclasses import KW_ONLY, dataclass
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from cluster.ca.credentials import Issued
 from cluster.model.messages.closed_ports import PortsReport
@@ -18,9 +18,6 @@ from cluster.model.volumes.volume_recovery import Lease
 from cluster.rpc import messages
 from cluster.rpc.settings import MAX_MESSAGE_BYTES
 
-Request = TypeVar("Request")
-Response = TypeVar("Response")
-
 ANY_NODE: frozenset[Role] = frozenset({"worker", "manager"})
 MANAGERS: frozenset[Role] = frozenset({"manager"})
 
@@ -29,7 +26,7 @@ MAX_DESCRIPTION_BYTES: Final = 4 * 1024 * 1024
 
 
 @dataclass(frozen=True, eq=False)
-class Method(Generic[Request, Response]):
+class Method[Request, Response]:
     """One method, for callers with one of the `roles`."""
 
     name: str  # ``Service/Method``
@@ -69,14 +66,14 @@ class Method(Generic[Request, Response]):
 
 
 @dataclass(frozen=True, eq=False, kw_only=True)
-class NodeMethod(Method[Request, Response]):
+class NodeMethod[Request, Response](Method[Request, Response]):
     """A method that workers may call too."""
 
     roles: frozenset[Role] = ANY_NODE
 
 
 @dataclass(frozen=True, eq=False, kw_only=True)
-class StoredMethod(NodeMethod[Request, Response]):
+class StoredMethod[Request, Response](NodeMethod[Request, Response]):
     """A method by which any node writes to the replicated state."""
 
     is_stored: bool = True

@@ -67,7 +67,7 @@ class RunningRequest:
         """
         await self.sending.put(RequestPart(is_end=True))
 
-    async def chunks(self) -> AsyncGenerator[bytes, None]:
+    async def chunks(self) -> AsyncGenerator[bytes]:
         """Iterate over the response's data.
 
         Raises:

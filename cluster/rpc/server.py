@@ -30,8 +30,6 @@ A client that fails to authenticate is logged with its address and the reason. g
 a handshake that it refuses, so a TLS connection that ends at once, without a call, counts as one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import itertools
@@ -39,7 +37,7 @@ import math
 import socket
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
-from typing import Any, Final, NoReturn, TypeVar
+from typing import Any, Final, NoReturn
 
 import grpc
 import msgspec
@@ -73,11 +71,11 @@ from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup
 
-Request = TypeVar("Request")
-Response = TypeVar("Response")
-Handler = Callable[[NodeIdentity, Request], Awaitable[Response]]
-StreamHandler = Callable[[NodeIdentity, Request], AsyncGenerator[Response, None]]
-DuplexHandler = Callable[[NodeIdentity, AsyncIterator[Request]], AsyncGenerator[Response, None]]
+type Handler[Request, Response] = Callable[[NodeIdentity, Request], Awaitable[Response]]
+type StreamHandler[Request, Response] = Callable[[NodeIdentity, Request], AsyncGenerator[Response]]
+type DuplexHandler[Request, Response] = Callable[
+    [NodeIdentity, AsyncIterator[Request]], AsyncGenerator[Response]
+]
 
 REFUSED_WITHIN_S: Final = 1.0
 """A connection that ends later without a call was not refused: its client ran into a timeout."""
@@ -156,7 +154,7 @@ class RpcServer:
         self._numbers = itertools.count(1)
         self._fatal_errors: asyncio.Queue[Exception] = asyncio.Queue()
 
-    def handle(
+    def handle[Request, Response](
         self, method: Method[Request, Response], handler: Handler[Request, Response]
     ) -> None:
         """Have `handler` respond to calls of a method."""
@@ -171,7 +169,7 @@ class RpcServer:
 
         self._methods[method.path] = grpc.unary_unary_rpc_method_handler(respond)
 
-    def handle_stream(
+    def handle_stream[Request, Response](
         self, method: Method[Request, Response], handler: StreamHandler[Request, Response]
     ) -> None:
         """Have `handler`, an asynchronous generator, respond to calls of a streaming method."""
@@ -184,7 +182,7 @@ class RpcServer:
 
         self._methods[method.path] = grpc.unary_stream_rpc_method_handler(respond)
 
-    def handle_duplex(
+    def handle_duplex[Request, Response](
         self, method: Method[Request, Response], handler: DuplexHandler[Request, Response]
     ) -> None:
         """Have `handler` respond to calls whose request is a stream as well.
@@ -286,7 +284,7 @@ class RpcServer:
             await asyncio.shield(self._queues[is_preferred].server.start())
         return self._queues[is_preferred]
 
-    async def _admit(
+    async def _admit[Request, Response](
         self, method: Method[Request, Response], body: bytes, context: Context
     ) -> tuple[NodeIdentity, Request]:
         """Check the caller and decode its request; delay a node that writes too much."""
@@ -394,7 +392,7 @@ class RpcServer:
             )
 
 
-async def _send_all(responses: AsyncGenerator[Any, None], context: Context) -> None:
+async def _send_all(responses: AsyncGenerator[Any], context: Context) -> None:
     """Send each response of a stream, and then drop the reference to it.
 
     If gRPC itself iterated over the generator, it would keep a sent message in memory.
@@ -408,7 +406,7 @@ async def _send_all(responses: AsyncGenerator[Any, None], context: Context) -> N
             del response
 
 
-def _decoded(method: Method[Request, Any], body: bytes) -> Request:
+def _decoded[Request](method: Method[Request, Any], body: bytes) -> Request:
     if len(body) > method.max_request_bytes:
         limit = f"{method.max_request_bytes // MIB_BYTES} MiB"
         raise InvalidArgument(f"{method.name}: the request exceeds the limit of {limit}")
@@ -418,7 +416,7 @@ def _decoded(method: Method[Request, Any], body: bytes) -> Request:
         raise InvalidArgument(f"{method.name}: invalid request: {error}") from error
 
 
-async def _requests_of(
+async def _requests_of[Request](
     method: Method[Request, Any], bodies: AsyncIterator[bytes]
 ) -> AsyncIterator[Request]:
     with suppress(grpc.aio.BaseError):  # the call has ended

@@ -5,8 +5,6 @@ message between nodes passes through here, so the relay uses protocols: streams 
 the CPU time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import functools

@@ -179,7 +179,7 @@ def _of_seccomp(options: SeccompOptions) -> Iterator[Problem]:
         profile = base64.b64decode(options.profile, validate=True).decode()
         if options.mode == "custom":
             msgspec.json.decode(profile)
-    except (RecursionError, msgspec.DecodeError):
+    except RecursionError, msgspec.DecodeError:
         yield Problem(f"{place}.Profile", "is no JSON text", "fails", may_stay=True)
     except ValueError:
         yield Problem(f"{place}.Profile", "is not base64-encoded JSON")

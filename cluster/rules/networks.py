@@ -3,8 +3,6 @@
 `cluster.commands.networks` and `cluster.allocator.subnets` add what depends on other networks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """Defines what a rule finds, and turns it into the error of a request."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final, Literal
 

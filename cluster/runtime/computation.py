@@ -29,12 +29,10 @@ import time
 from collections.abc import AsyncIterator, Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import ContextVar
-from typing import Final, Generic, Protocol, TypeVar
+from typing import Final, Protocol
 
 from cluster.errors import ClusterError
 from cluster.model.abort_flag import Aborted, AbortFlag, abort_if_asked, current_flag
-
-T = TypeVar("T")
 
 _IN_PLACE_S: Final = 0.005
 """The event loop waits this long for a result, which spares most requests two of its iterations.
@@ -70,7 +68,7 @@ class Budget(Protocol):
 budget: ContextVar[Budget | None] = ContextVar("budget", default=None)
 
 
-async def compute(work: Callable[[], T]) -> T:
+async def compute[T](work: Callable[[], T]) -> T:
     """Return the result of a computation; cancelling aborts it.
 
     Raises:
@@ -91,12 +89,12 @@ async def turn() -> AsyncIterator[None]:
         yield
 
 
-async def compute_in_turn(work: Callable[[], T]) -> T:
+async def compute_in_turn[T](work: Callable[[], T]) -> T:
     """Do as `compute` inside `turn` and under a lock; it does not queue behind others' work."""
     return await _run(work, _threads_for_locks)
 
 
-async def _run(work: Callable[[], T], threads: ThreadPoolExecutor) -> T:
+async def _run[T](work: Callable[[], T], threads: ThreadPoolExecutor) -> T:
     paying = budget.get()
     job = _Job(work)
     in_place_s = 0 if _unfinished else _IN_PLACE_S
@@ -119,7 +117,7 @@ async def _run(work: Callable[[], T], threads: ThreadPoolExecutor) -> T:
         raise paying.exceeded() from None
 
 
-class _Job(Generic[T]):
+class _Job[T]:
     """One computation. The event loop sets `flag`; its thread writes all else until the end."""
 
     def __init__(self, work: Callable[[], T]) -> None:
@@ -164,7 +162,7 @@ class _Job(Generic[T]):
         return time.clock_gettime(self._cpu_clock) - self._began_cpu_s
 
 
-async def _watch(job: _Job[T], running: asyncio.Future[None], limit_s: float) -> None:
+async def _watch[T](job: _Job[T], running: asyncio.Future[None], limit_s: float) -> None:
     """Wait for the end of a job, and set its flag after some CPU time."""
     while not job.has_ended.is_set():
         if job.used_s() >= limit_s:
@@ -172,7 +170,7 @@ async def _watch(job: _Job[T], running: asyncio.Future[None], limit_s: float) ->
         await asyncio.wait({running}, timeout=None if limit_s == math.inf else _CHECK_S)
 
 
-async def _abort(job: _Job[T], running: asyncio.Future[None]) -> None:
+async def _abort[T](job: _Job[T], running: asyncio.Future[None]) -> None:
     """Set the flag of a cancelled task's job, and wait for the job's end."""
     job.flag.is_set = True
     while not job.has_ended.is_set():

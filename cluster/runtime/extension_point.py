@@ -1,11 +1,7 @@
 """Lets one feature replace a part of the core, and refuses a second one that tries the same."""
 
-from typing import Generic, TypeVar
 
-T = TypeVar("T")
-
-
-class ExtensionPoint(Generic[T]):
+class ExtensionPoint[T]:
     """A part of a core object that has a default until a feature provides its own.
 
     Features do so while a node starts. Where several may contribute, the core has a list instead.

@@ -7,12 +7,9 @@ event loop, which simulations replace.
 import asyncio
 from collections.abc import AsyncIterable, Callable
 from contextlib import AbstractAsyncContextManager, suppress
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from cluster.runtime.task_group import wait_at_most
-
-State_co = TypeVar("State_co", covariant=True)
-State = TypeVar("State")
 
 PAUSE_S: Final = 0.05
 """A user hardly notices this delay, and a busy store changes many times within it."""
@@ -22,17 +19,17 @@ MAX_SILENCE_S: Final = 1.0
 this time without one."""
 
 
-class WatchedStore(Protocol[State_co]):
+class WatchedStore[State](Protocol):
     """The part of a store that a wait needs."""
 
-    def view(self) -> State_co:
+    def view(self) -> State:
         """Return the last committed state."""
 
     def subscribe(self) -> AbstractAsyncContextManager[AsyncIterable[object]]:
         """Subscribe to committed changes until the context ends."""
 
 
-async def wait_for_state(
+async def wait_for_state[State](
     store: WatchedStore[State],
     holds: Callable[[State], bool],
     *,

@@ -1,25 +1,18 @@
 """The task group in which all tasks of the daemon live, and ways to wait for them.
 
-When a task of `asyncio.TaskGroup` fails while the group is cancelled from outside, Python before
-3.13 raises the failure and forgets the cancellation.  A loop that tries again after such failures
-then runs for ever.  A test keeps that class out of all other modules.
-
 A group raises a failure only when all its tasks have ended, which may be never.  So it tells the
-`failure_watcher` at once; see `cluster.daemon.interpreter.ending`.
+`failure_watcher` at once; see `cluster.daemon.interpreter.ending`. A test keeps `asyncio.TaskGroup`
+out of all other modules.
 """
 
 import asyncio
 import contextlib
-import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
 from contextvars import ContextVar
 from types import TracebackType
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from cluster.errors import Unavailable
-
-T = TypeVar("T")
-E = TypeVar("E", bound=BaseException)
 
 
 class FailureWatcher(Protocol):
@@ -40,13 +33,10 @@ class TaskGroup(asyncio.TaskGroup):
         super().__init__()
         self._is_vital = is_vital
         self._watcher = failure_watcher.get()
-        self._unfinished_count = 0
-        self._has_finished = asyncio.Event()
 
-    def create_task(self, coro: Coroutine[Any, Any, T], **options: Any) -> asyncio.Task[T]:  # type: ignore[override] # 3.11 takes generators too
+    def create_task[T](self, coro: Coroutine[Any, Any, T], **options: Any) -> asyncio.Task[T]:
         """Start a task in this group."""
         task = super().create_task(coro, **options)
-        self._unfinished_count += 1
         task.add_done_callback(self._note_end)
         return task
 
@@ -57,37 +47,9 @@ class TaskGroup(asyncio.TaskGroup):
         tb: TracebackType | None,
     ) -> None:
         self._report(exc)
-        try:
-            # A failed task makes the group cancel its parent. Python before 3.13 withdraws that
-            # cancellation only if it came before its own `__aexit__`, so the waiting is done here.
-            while exc is None and self._unfinished_count:
-                self._has_finished.clear()
-                await self._has_finished.wait()
-        except asyncio.CancelledError as cancelled:
-            await self._leave(type(cancelled), cancelled, cancelled.__traceback__)
-            raise
-        await self._leave(et, exc, tb)
-
-    async def _leave(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
-        try:
-            await super().__aexit__(kind, error, trace)
-        except BaseExceptionGroup:
-            task = asyncio.current_task()
-            if sys.version_info < (3, 13) and task is not None and task.cancelling():
-                # The cancellation is repeated later, as an enclosing group or time limit may yet
-                # withdraw it.
-                task.get_loop().call_soon(_cancel_again, task)
-            raise
+        await super().__aexit__(et, exc, tb)
 
     def _note_end(self, task: asyncio.Task[Any]) -> None:
-        self._unfinished_count -= 1
-        if not self._unfinished_count:
-            self._has_finished.set()
         if not task.cancelled():
             self._report(task.exception())
 
@@ -96,12 +58,7 @@ class TaskGroup(asyncio.TaskGroup):
             self._watcher(error, is_vital=self._is_vital)
 
 
-def _cancel_again(task: asyncio.Task[Any]) -> None:
-    if task.cancelling() and task.cancel():
-        task.uncancel()  # it is still one cancellation
-
-
-async def run_beside(work: Awaitable[T], *beside: Coroutine[Any, Any, object]) -> T:
+async def run_beside[T](work: Awaitable[T], *beside: Coroutine[Any, Any, object]) -> T:
     """Return the result of `work`; the others run until then.  The first failure ends all.
 
     Raises:
@@ -118,14 +75,14 @@ async def run_beside(work: Awaitable[T], *beside: Coroutine[Any, Any, object]) -
     return result
 
 
-async def results_of(works: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
+async def results_of[T](works: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
     """Run all at once in a `TaskGroup`, and return their results in order."""
     async with TaskGroup() as group:
         tasks = [group.create_task(work) for work in works]
     return [task.result() for task in tasks]
 
 
-def errors_in(group: BaseExceptionGroup[E]) -> list[E]:
+def errors_in[E: BaseException](group: BaseExceptionGroup[E]) -> list[E]:
     """Return the errors of a group and of the groups in it."""
     found: list[E] = []
     for error in group.exceptions:

@@ -6,6 +6,7 @@ Those of Docker's own clients are ranked by their numbers of tasks, as in Docker
 
 from collections import Counter
 from collections.abc import Callable, Sequence
+from functools import cached_property
 from typing import Final
 
 from cluster.locality.sites import RelationCache
@@ -13,7 +14,6 @@ from cluster.locality.task_places import TaskPlaces
 from cluster.model.ids import NodeId, ServiceId
 from cluster.model.services.service import Service
 from cluster.model.units import Timestamp
-from cluster.runtime.lazy_property import lazy_property
 from cluster.scheduler.failures import RecentFailures
 from cluster.scheduler.node_set import NodeSet
 from cluster.scheduler.ranking import Rank, RankingCriteria
@@ -37,7 +37,7 @@ class Criteria:
         self._now = now
         self._nodes = nodes
 
-    @lazy_property
+    @cached_property
     def failures(self) -> RecentFailures:
         """The recent failures of all services."""
         return RecentFailures(self._state, self._now)

@@ -5,10 +5,9 @@ where it has the filter, as clients show them and people search for them. Cluste
 supported yet.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable
+from functools import cached_property
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -19,7 +18,6 @@ from cluster.model.placement import Platform
 from cluster.model.services.generic_resources import NO_GENERIC, GenericPool, amounts_of
 from cluster.model.services.resources import GenericResource
 from cluster.model.tasks.task import ONE_OFF, Task
-from cluster.runtime.lazy_property import lazy_property
 from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.requirements import Requirements, SlotId, reservations_of, slot_id_of
 from stack.engine_api.docker_phrases import (
@@ -219,7 +217,7 @@ class Pipeline:
         self._filters = [f for f in FILTERS if f.applies(requirements)]
         self._dynamic = [f.accepts for f in self._filters if not f.is_static]
 
-    @lazy_property
+    @cached_property
     def at_home(self) -> Pipeline:
         """The filters for a task that belongs on a node, even if its disk is nearly full.
 

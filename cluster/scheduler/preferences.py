@@ -8,8 +8,6 @@ All services with equal preferences and equal node requirements share a tree. Th
 service's tasks are computed for each group, as it reaches a branch.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence

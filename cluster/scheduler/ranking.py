@@ -6,10 +6,10 @@ moves a task only to a node of a better rank. `criteria` collects what it needs 
 
 import heapq
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import cached_property
 from typing import Final, NamedTuple
 
 from cluster.model.ids import NodeId, ServiceId
-from cluster.runtime.lazy_property import lazy_property
 from cluster.scheduler.failures import NO_FAILURES, Failures
 from cluster.scheduler.node_load import NodeLoad
 
@@ -45,7 +45,7 @@ class Rank(NamedTuple):
     fullness: float
     node_id: NodeId  # so that equal states give equal decisions
 
-    def beats(self, other: "Rank") -> bool:
+    def beats(self, other: Rank) -> bool:
         """Whether this rank is better for more than the node's ID."""
         return self[:-1] < other[:-1]
 
@@ -102,7 +102,7 @@ class EmptiestFirst:
         self._heap = [self._entry(load) for load in loads]
         heapq.heapify(self._heap)
 
-    @lazy_property
+    @cached_property
     def by_id(self) -> Mapping[NodeId, NodeLoad]:
         """All of its nodes, also those that are removed."""
         return {load.id: load for load in self.loads}

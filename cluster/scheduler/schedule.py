@@ -37,6 +37,7 @@ whole or not at all. Running tasks are never moved here; `rebalancer` does that 
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import cached_property
 from itertools import chain
 from typing import NamedTuple
 
@@ -64,7 +65,6 @@ from cluster.model.tasks.task import Task, TaskStatus
 from cluster.model.tasks.task_state import TaskState, Writer, may_move
 from cluster.model.tasks.volume_mounts import all_mounts, has_own_data, mounts_of
 from cluster.model.units import Timestamp
-from cluster.runtime.lazy_property import lazy_property
 from cluster.scheduler.criteria import Criteria
 from cluster.scheduler.filters import (
     NO_ALLOWANCE,
@@ -312,7 +312,7 @@ class _Pass:
             self._refuse([task], f"{WAITING}{why}")
         return bool(why)
 
-    @lazy_property
+    @cached_property
     def _runs(self) -> list[Task]:
         """The one-off tasks at work, with those that this pass has placed."""
         return [task for task in tasks_at_work(self._state) if task.one_off is not None]

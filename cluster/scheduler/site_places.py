@@ -8,6 +8,7 @@ any other services.
 import math
 from collections import Counter
 from collections.abc import Collection, Sequence
+from functools import cached_property
 from typing import Final, NamedTuple
 
 from cluster.locality.places import suits
@@ -18,7 +19,6 @@ from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
 from cluster.model.tasks.task import Task
 from cluster.model.tasks.task_state import TaskState
-from cluster.runtime.lazy_property import lazy_property
 from cluster.scheduler.node_set import NodeSet
 from cluster.scheduler.ranking import Closeness
 from cluster.scheduler.requirements import memory_limit_of
@@ -121,13 +121,13 @@ class SitePlaces:
         share = math.ceil(max(parts, self._tasks) * self._share_of_largest_node)
         return parts > share + MAX_TASKS_ABOVE_SHARE
 
-    @lazy_property
+    @cached_property
     def _tasks(self) -> int:
         """The number of tasks that run or are on their way."""
         states = (one for one in TaskState if one <= TaskState.RUNNING)
         return sum(self._state.tasks.count("state", one.name) for one in states)
 
-    @lazy_property
+    @cached_property
     def _share_of_largest_node(self) -> float:
         sizes = [load.size for load in self._nodes.nodes.values() if load.is_ready]
         return max(sizes) / sum(sizes) if sizes else 1.0

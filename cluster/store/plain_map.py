@@ -1,23 +1,18 @@
-"""An immutable mapping in plain Python, which `table` uses where ``immutables`` has no wheel.
+"""An immutable mapping in plain Python, in which `table` keeps its objects and indexes.
 
 Keys are spread over dictionaries by their hashes. A change copies the list of the dictionaries and
 one of them, and shares all others. Both have about the square root of the size as their length.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from itertools import chain
-from typing import Any, Final, TypeVar
+from typing import Final, overload
 
 _SMALL_MAP_ITEMS: Final = 32  # a map of this size is not worth splitting
 
-K = TypeVar("K")
-V = TypeVar("V")
 
-
-class Map(Mapping[K, V]):
-    """The part of ``immutables.Map`` that tables need."""
+class Map[K, V](Mapping[K, V]):
+    """A mapping whose changes return another one."""
 
     __slots__ = ("_parts", "_size")
 
@@ -37,7 +32,13 @@ class Map(Mapping[K, V]):
     def __getitem__(self, key: K) -> V:
         return self._parts[hash(key) % len(self._parts)][key]
 
-    def get(self, key: K, default: Any = None) -> Any:
+    @overload
+    def get(self, key: K, /) -> V | None: ...
+
+    @overload
+    def get[D](self, key: K, default: D, /) -> V | D: ...
+
+    def get(self, key: K, default: object = None, /) -> object:
         """Return the value of a key, or `default`."""
         return self._parts[hash(key) % len(self._parts)].get(key, default)
 

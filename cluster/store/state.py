@@ -6,8 +6,6 @@ them. A state also carries the checks that features make on its changes (`Admiss
 transaction on it runs them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Iterable
 from typing import Any, Final, NamedTuple, Protocol
 

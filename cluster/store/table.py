@@ -1,32 +1,23 @@
 """An immutable table with secondary indexes; `state` has one for each kind of object.
 
-Objects and indexes are in hash array mapped tries. A changed table shares all but a few of their
-nodes with the previous one, so a change costs O(log n), and the previous table stays valid.
-`plain_map` stands in where the package ``immutables`` is not installed.
+Objects and indexes are in immutable maps (`plain_map`). A changed table shares most of their parts
+with the previous one, which stays valid.
 
 Reads and changes are abort points (`cluster.model.abort_flag`), and so is each write of a
 transaction, which changes a table.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
-from typing import Generic, TypeVar
 
 from cluster.model.abort_flag import abort_if_asked
 from cluster.store.change import StoredObject
+from cluster.store.plain_map import Map
 
-try:
-    from immutables import Map
-except ImportError:  # it is not installed from Python 3.14 on, where that would need a compiler
-    from cluster.store.plain_map import Map  # type: ignore[assignment]
-
-O = TypeVar("O", bound=StoredObject)  # noqa: E741 - the one letter stands for "object"
-IndexKeys = Callable[[O], tuple[str, ...]]
+type IndexKeys[O: StoredObject] = Callable[[O], tuple[str, ...]]
 """Returns the keys of an object in an index."""
 
 
-class Table(Generic[O]):
+class Table[O: StoredObject]:
     """Objects by ID, with indexes by other keys."""
 
     __slots__ = ("_index_keys", "_indexes", "_objects")

@@ -33,7 +33,7 @@ the status of a node, change an object without changing its version.
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from msgspec.structs import replace
 
@@ -58,8 +58,6 @@ from cluster.store.change import Change, ChangePlan, Created, Deleted, StoredObj
 from cluster.store.formats import NEWEST_FORMAT, format_of, use_format
 from cluster.store.state import ClusterState, Leaving
 from stack.engine_api.losses import Loss
-
-T = TypeVar("T")
 
 _TAKEN: Final = {
     Service: "name conflicts with an existing object: service",
@@ -247,7 +245,7 @@ class ClusterStore(Protocol):
     def view(self) -> ClusterState:
         """Return the last committed state that this manager knows."""
 
-    async def update(self, work: Callable[[Transaction], T]) -> T:
+    async def update[T](self, work: Callable[[Transaction], T]) -> T:
         """Run `work` on a transaction, and return its result once the changes are committed.
 
         `work` is synchronous and must not keep the transaction. It sees all earlier updates, also
@@ -258,7 +256,7 @@ class ClusterStore(Protocol):
                 the changes may still be committed.
         """
 
-    async def compute_update(self, work: Callable[[Transaction], T]) -> T:
+    async def compute_update[T](self, work: Callable[[Transaction], T]) -> T:
         """Do as `update`, but run `work` outside the event loop, as a computation.
 
         It is for work whose time grows with a user's input. Other updates wait meanwhile.

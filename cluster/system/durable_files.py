@@ -6,8 +6,6 @@ to stop and recover from what is on the disk. Only `replace_file` leaves that to
 files that can be written again.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import fcntl

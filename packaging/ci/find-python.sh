@@ -5,12 +5,12 @@ set -euo pipefail
 
 # Debian and Ubuntu ship `ensurepip` separately. Without it, a pip that has --python will do.
 is_usable() {
-    "$1" -I -c 'import ssl, sys, venv; sys.exit(sys.version_info < (3, 11))' &&
+    "$1" -I -c 'import ssl, sys, venv; sys.exit(sys.version_info < (3, 15))' &&
         { "$1" -I -c 'from ensurepip import version' || [[ $("$1" -m pip --help) == *--python\ * ]]; }
 }
 
 # `python3` is last, as it may be so new that the locked libraries have no wheels for it.
-for name in python3.13 python3.12 python3.11 python3.14 python3; do
+for name in python3.15 python3; do
     python=$(command -v "$name") || continue
     if is_usable "$python" >/dev/null 2>&1; then
         echo "$python"

@@ -1,6 +1,6 @@
 #!/bin/bash
 # Installs the client of this copy of the repository as .client/stackyard in it, for deploy.sh.
-# It needs PyPI, and Python 3.11 or newer: that of STACKYARD_PYTHON, or else one from the PATH.
+# It needs PyPI, and Python 3.15 or newer: that of STACKYARD_PYTHON, or else one from the PATH.
 set -euo pipefail
 
 root=$(cd "$(dirname "$0")/../.." && pwd)
@@ -11,10 +11,8 @@ unset PYTHONHOME PYTHONPATH PIP_CONSTRAINT PIP_PREFIX PIP_TARGET PIP_USER
 
 refuse_without_python() {
     cat >&2 <<'END'
-error: the client needs Python 3.11 or newer with venv or pip, and this machine has none.
-Install it in an earlier step or in the job's image. On Debian 12, Ubuntu 24.04 and later, run:
-    apt-get update && apt-get install -y python3-venv
-On an older system, run the job in a container such as python:3.12.
+error: the client needs Python 3.15 or newer with venv or pip, and this machine has none.
+Install it in an earlier step, as with `uv python install 3.15`, or run the job in a container such as python:3.15.
 END
     exit 2
 }

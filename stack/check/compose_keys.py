@@ -8,8 +8,6 @@ A request is the JSON body that creates a service, network, secret or config, an
 in it. `_LABEL` is the service label whose JSON holds the settings that the Engine API lacks.
 """
 
-from __future__ import annotations
-
 import ast
 import contextlib
 import json

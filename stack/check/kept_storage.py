@@ -157,7 +157,7 @@ def _services(wanted: StackSpec) -> Iterator[Service]:
         try:
             spec = msgspec.convert(request, ServiceSpec)
             steps = task_extensions(decode_extensions(spec.labels), ())
-        except (msgspec.ValidationError, InvalidArgument):  # `refusals` reports it
+        except msgspec.ValidationError, InvalidArgument:  # `refusals` reports it
             continue
         spec = replace(spec, task_template=replace(spec.task_template, extensions=steps))
         name = ServiceId(spec.name)

@@ -5,8 +5,6 @@ ready for a cluster, and because every finding needs a line.  So values of a wro
 here; the loader reports them.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator
 from typing import Protocol

@@ -33,7 +33,7 @@ def main() -> None:
     try:
         sys.stdout.flush()
         sys.stderr.flush()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         code = code or 1
     os._exit(code)  # skips the interpreter's cleanup: nothing is open, and it takes time
 
@@ -77,10 +77,10 @@ def run(arguments: list[str]) -> int:
         return _failure(f"{message}{hint}", error.exit_code)
     except StackError as error:
         return _failure("\n".join([str(error), *getattr(error, "__notes__", ())]), error.exit_code)
-    except (KeyboardInterrupt, click.Abort):
+    except KeyboardInterrupt, click.Abort:
         sys.stderr.write("interrupted\n")
         return _INTERRUPTED_EXIT_CODE
-    except (BrokenPipeError, SystemExit):  # click exits when a pipe is broken
+    except BrokenPipeError, SystemExit:  # click exits when a pipe is broken
         sys.stderr.close()  # or the interpreter would report the broken pipe once more
         return 1
     except OSError as error:  # without a file name it comes from writing the output

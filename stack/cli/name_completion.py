@@ -74,7 +74,7 @@ class _ObjectName(click.types.StringParamType):
         try:
             with ctx.scope(cleanup=False), new_client(ctx) as client:
                 names = {name for kind in kinds for name in _LISTS[kind](client)}
-        except (StackError, OSError):
+        except StackError, OSError:
             return []
         finally:
             signal.setitimer(signal.ITIMER_REAL, 0)

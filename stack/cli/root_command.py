@@ -3,8 +3,6 @@
 `stack.cli.commands` has the table of the commands, and `stack.cli.main` runs the group.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 import click

@@ -24,7 +24,7 @@ from stack.errors import ComposeError
 
 _START = re.compile(r"^[ \t]*([^# \t\n])", re.MULTILINE)  # of a line that is no comment
 _KEY = re.compile(r"[ \t]*(?:export[ \t]+)?(?P<key>[\w.\-\[\]]+)[ \t]*(?P<sign>[=:]?)[ \t]*")
-# "*+" saves memory; Python 3.11.2, that of Debian 12, gets a lookahead inside it wrong
+# "*+" saves memory
 _QUOTED = re.compile(r""" "(?:[^"\\]|\\.)*+" | '(?:[^'\\]|\\.)*+' """, re.DOTALL | re.VERBOSE)
 _STRAY_BYTE = re.compile(r"[\udc80-\udcff]")
 _NOT_UTF_8 = f"not valid UTF-8: {SAVE_AS_UTF_8}"

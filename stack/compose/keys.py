@@ -5,8 +5,6 @@ merging of several files, the canonical output, and the warnings about ignored k
 another key, change its row here and add its translation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Literal
 

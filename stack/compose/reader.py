@@ -7,12 +7,10 @@ leaves out, because that command also prints projects that cannot be deployed.
 key table (`stack.compose.keys`) says, so a new key needs no code here.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Iterator
 from collections.abc import Mapping as AbstractMapping
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -38,9 +36,6 @@ from stack.compose.typed_forms import usual_schedule
 from stack.engine_api.durations import duration_ns
 from stack.errors import ComposeError
 
-T = TypeVar("T")
-S = TypeVar("S", bound=msgspec.Struct)
-
 ANY_INTEGER = -(2**63)
 """No lower bound."""
 
@@ -56,7 +51,7 @@ class Reader:
         self.path = path
         self.row = row
 
-    def read(self, kind: type[S], lowest: int = 0, /, **given: Any) -> S:
+    def read[S: msgspec.Struct](self, kind: type[S], lowest: int = 0, /, **given: Any) -> S:
         """Make a structure of the keys that have the names of its members.
 
         Args:
@@ -222,7 +217,9 @@ class Reader:
                 raise self.fail(name, "is empty: give it a value, or remove the key")
         return self
 
-    def parsed(self, key: str, parse: Callable[[str], T], absent: T | None, problem: str = "") -> T:
+    def parsed[T](
+        self, key: str, parse: Callable[[str], T], absent: T | None, problem: str = ""
+    ) -> T:
         """What `parse` makes of a string; its `ValueError` becomes an error about the key."""
         value = self.get(key)
         if value is None:

@@ -156,7 +156,7 @@ def _all_profiles(root: Mapping) -> tuple[str, ...]:
 
 
 def _with_env_and_label_files(
-    root: Mapping, environment: dict[str, str], source: Source, loader: "_ProjectLoader"
+    root: Mapping, environment: dict[str, str], source: Source, loader: _ProjectLoader
 ) -> Mapping:
     warn = loader.warn
     read_bytes = 0

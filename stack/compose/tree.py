@@ -4,8 +4,6 @@ Nodes are immutable and may be shared: an alias is the same node as its anchor. 
 loader takes a tree and returns a new one, so that even the last step can name the line of an error.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from collections.abc import Mapping as AbstractMapping
 from typing import Self, cast

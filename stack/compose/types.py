@@ -5,8 +5,6 @@ nanoseconds, sizes in bytes, and CPUs in billionths. None means that the file do
 so the cluster's default applies.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

@@ -7,8 +7,6 @@ resolved here by the rules of go-yaml.
 This module matches text of the YAML library.
 """
 
-from __future__ import annotations
-
 import binascii
 import re
 from typing import Any, NamedTuple

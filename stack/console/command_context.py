@@ -6,8 +6,6 @@ A remote token is a deploy token that includes the managers' addresses. The reme
 the default that ``stack node add`` or ``stack cluster use`` has stored on this machine.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import time

@@ -25,7 +25,7 @@ def unix_time_of(option: str, text: str, now_s: Callable[[], float]) -> str:
         return text
     try:
         seconds = _date_s(text) if _DATE.match(text) else now_s() - duration_ns(text) / 1e9
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise UsageError(
             f"{option}: {text!r} is no time: write an age such as 1h30m, a date such as"
             " 2026-01-31T19:00:00, or a Unix time"

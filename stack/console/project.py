@@ -3,8 +3,6 @@
 `stack.compose.source` finds and reads the files, `stack.compose.loader` makes the model of them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Finds the project that commands work on: that of this directory, or of ``stack -f … -p …``."""
 
-from __future__ import annotations
-
 import functools
 import os
 from collections.abc import Callable, Collection

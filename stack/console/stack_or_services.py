@@ -5,8 +5,6 @@ service if the project has such a service and the cluster has no such stack. Wit
 has named the stack already, so the service wins. `stack.console.project_choice` finds the project.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING

@@ -53,7 +53,7 @@ def size() -> tuple[int, int]:
     """The columns and lines of the terminal at standard output, else 80 and 24; COLUMNS wins."""
     try:
         columns, lines = os.get_terminal_size(sys.stdout.fileno())
-    except (OSError, ValueError):  # not a terminal, or closed
+    except OSError, ValueError:  # not a terminal, or closed
         columns = lines = 0
     text = os.environ.get("COLUMNS", "")
     if text.isascii() and text.isdigit() and 0 < int(text) < _MAX_COLUMNS:

@@ -23,7 +23,7 @@ def author() -> str:
     """Return user and host name for the lease and the history."""
     try:
         user = os.environ.get("SUDO_USER") or os.environ.get("USER") or getpass.getuser()
-    except (KeyError, OSError):  # the account has no name; the audit log says the same
+    except KeyError, OSError:  # the account has no name; the audit log says the same
         user = f"uid {os.getuid()}"
     return f"{user}@{os.uname().nodename}"
 
@@ -77,7 +77,7 @@ class StackLease:
                     report(f"Waiting up to {wait_s:g} s for another deployment of {stack} to end")
                 lease.was_waited_for = True
                 poller.sleep(_POLL_S)
-            except (EngineUnreachable, Unavailable):  # a long wait may outlast a leader
+            except EngineUnreachable, Unavailable:  # a long wait may outlast a leader
                 if not lease.was_waited_for or poller.now() - started >= wait_s:
                     raise
                 poller.sleep(_POLL_S)
@@ -124,5 +124,5 @@ class StackLease:
         except Conflict:
             if kind is None:  # broken by another user, who may have changed the stack
                 raise
-        except (EngineError, EngineUnreachable):
+        except EngineError, EngineUnreachable:
             return  # it expires soon

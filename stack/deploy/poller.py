@@ -29,7 +29,7 @@ class Poller(NamedTuple):
             try:
                 if is_done():
                     return
-            except (EngineUnreachable, Unavailable):
+            except EngineUnreachable, Unavailable:
                 if is_late:
                     raise
             if is_late:

@@ -7,13 +7,11 @@ with NotFound. An update raises OutOfSequence if its `version` is not the curren
 The lease of a stack is its deployment lock, which expires unless its holder renews it.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from stack.engine.connection import Connection
@@ -30,9 +28,6 @@ Filters = Mapping[str, str | Sequence[str]]
 
 _BLOB_TIMEOUT_S = 60.0
 """A manager that sends nothing of a blob for so long has stalled."""
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 class EngineClient(Connection):
@@ -566,7 +561,7 @@ class EngineClient(Connection):
         return self.request("GET", path, {"filters": _filters(filters), **query}) or []
 
 
-def repeated_if_changed(update: Callable[P, T]) -> Callable[P, T]:
+def repeated_if_changed[**P, T](update: Callable[P, T]) -> Callable[P, T]:
     """Make a function that reads and updates an object retry once if the object has changed."""
 
     def run(*arguments: P.args, **options: P.kwargs) -> T:

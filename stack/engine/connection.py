@@ -7,8 +7,6 @@ of a second.
 This module matches text of Docker Swarm.
 """
 
-from __future__ import annotations
-
 import copy
 import json
 import os
@@ -421,7 +419,7 @@ def _error(status: int, data: bytes) -> EngineError | Unaccepted:
         message = body["message"]
         if "Losses" in body:
             return Unaccepted(tuple(map(loss_from, body["Losses"])))
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         text = " ".join(data.decode(errors="replace").split())  # perhaps a page of a web server
         message = text[:_MAX_ERROR_TEXT] or f"HTTP status {status}"
     message = re.sub(_GRPC_PREFIX, "", str(message))

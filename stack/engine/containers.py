@@ -1,7 +1,5 @@
 """The calls of the Engine API for one container, which `stackd` serves for tasks on any node."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Callable, Iterable, Iterator
@@ -105,7 +103,7 @@ class Containers:
         stream.close()
         try:
             content = json.loads(base64.b64decode(response.headers[_STAT_HEADER]))
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             raise EngineUnreachable("the server did not describe the path") from None
         return PathStat(content)
 

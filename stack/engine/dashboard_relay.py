@@ -234,7 +234,7 @@ class _Handler(BaseHTTPRequestHandler):
             return
         try:
             self._answer()
-        except (HttpError, OSError):  # one side hung up in the middle of a response
+        except HttpError, OSError:  # one side hung up in the middle of a response
             self.close_connection = True
 
     def _answer(self) -> None:

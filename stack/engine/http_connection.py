@@ -4,8 +4,6 @@
 command's time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from http import HTTPStatus
 from socket import socket
@@ -57,7 +55,7 @@ def exchange(
                 opened.sendall(b"%x\r\n%b\r\n" % (len(chunk), chunk))
             if chunks is not None:
                 opened.sendall(b"0\r\n\r\n")
-        except (BrokenPipeError, ConnectionResetError):
+        except BrokenPipeError, ConnectionResetError:
             pass  # the response says why
         return Response(opened)
     except BaseException:

@@ -75,7 +75,7 @@ def known_managers(
     except OSError as error:
         way_out = "DOCKER_CONFIG can name another directory"
         raise UsageError(f"{path}: cannot be read: {error.strerror}; {way_out}") from None
-    except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
+    except ValueError, TypeError, KeyError, AttributeError, RecursionError:
         raise UsageError(f"{path}: cannot be read: remove it, or name a manager with -H") from None
 
 
@@ -83,7 +83,7 @@ def saved_context(environment: Mapping[str, str]) -> str:
     """Return the context that was current when the cluster was chosen; "" if that is not known."""
     try:
         return str(json.loads(read_required(cluster_file(environment)))["context"])
-    except (OSError, ValueError, TypeError, KeyError):  # `known_managers` reports a damaged file
+    except OSError, ValueError, TypeError, KeyError:  # `known_managers` reports a damaged file
         return ""
 
 

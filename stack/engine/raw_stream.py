@@ -52,7 +52,7 @@ class RawStream:
         """Return what has arrived, b"" at the end, None if there is nothing yet."""
         try:
             return self._socket.recv(_CHUNK_BYTES)
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             return None
         except ConnectionError:
             return b""
@@ -74,7 +74,7 @@ class RawStream:
             if self._is_shutdown_pending:
                 self._is_shutdown_pending = False
                 self._socket.shutdown(socket.SHUT_WR)
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             pass
         except OSError:
             self._outgoing.clear()  # the other side has closed; its output says why
@@ -122,7 +122,7 @@ class TlsStream(RawStream):
     def read(self) -> bytes | None:
         try:
             self._receive()
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             pass
         except ConnectionError:
             self._incoming.write_eof()

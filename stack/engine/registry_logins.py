@@ -119,7 +119,7 @@ class RegistryLogins:
             known = {name: _user_and_password(login.auth) for name, login in logins.items()}
             if not all(user and password is not None for user, password in known.values()):
                 raise ValueError
-        except (ValueError, RecursionError):  # their messages may quote the value
+        except ValueError, RecursionError:  # their messages may quote the value
             self._warn(
                 f"{VARIABLE} is ignored, as by Docker's client: expected only"
                 ' {"auths": {"REGISTRY": {"auth": "USER:PASSWORD in base64"}}}'
@@ -188,7 +188,7 @@ class RegistryLogins:
             output = json.loads(printed)
             user = str(output["Username"])
             secret = str(output["Secret"])
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             raise StackError(f"{program} get: invalid output") from None
         if user == _TOKEN_USER:
             return {"identitytoken": secret, "serveraddress": registry}

@@ -61,7 +61,7 @@ def forwarded_port(endpoint: Endpoint, address: str) -> Iterator[bool]:
             ssh.terminate()
 
 
-def _is_echoed(ssh: "subprocess.Popen[bytes]") -> bool:
+def _is_echoed(ssh: subprocess.Popen[bytes]) -> bool:
     """Whether the remote command responds, which it does only once the port is forwarded."""
     assert ssh.stdin is not None
     assert ssh.stdout is not None

@@ -13,7 +13,7 @@ def client_context(roots: Path | None = None) -> ssl.SSLContext:
 
     A Python that finds no roots, such as python.org's for macOS, gets those of certifi.
 
-    From 3.13 on, Python rejects a root without a key usage extension, which is what Docker's
+    By default, Python rejects a root without a key usage extension, which is what Docker's
     documentation makes. Docker accepts such a root, and so do we.
     """
     context = ssl.create_default_context(cafile=roots)

@@ -1,7 +1,5 @@
 """Opens a socket to an endpoint: unix, TCP, TLS or SSH (`stack.engine.ssh`)."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import ExitStack
 from pathlib import Path
@@ -31,7 +29,7 @@ def open_socket(endpoint: Endpoint) -> socket.socket:
     if endpoint.scheme == "unix":
         try:
             return _unix_socket(endpoint.address)
-        except (FileNotFoundError, ConnectionRefusedError):
+        except FileNotFoundError, ConnectionRefusedError:
             if not wait_for_daemon(endpoint.address):
                 raise
         return _unix_socket(endpoint.address)

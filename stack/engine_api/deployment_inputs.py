@@ -29,7 +29,7 @@ class DeploymentInputs(
     variables: tuple[str, ...] = ()  # that the files use, sorted
     service_files: Mapping[str, tuple[str, ...]] = {}  # each ``env_file``, with its variables
 
-    def within_limit(self) -> "DeploymentInputs":
+    def within_limit(self) -> DeploymentInputs:
         """Return it without the names that `MAX_INPUTS_LENGTH` leaves no room for."""
         room = MAX_INPUTS_LENGTH
 

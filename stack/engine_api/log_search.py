@@ -6,11 +6,9 @@ those of one container in the order of its log.
 
 from collections import deque
 from collections.abc import Hashable
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 import msgspec
-
-T = TypeVar("T")
 
 MOST_TEXT_BYTES: Final = 1000
 """Limits the text to search for, which must be shorter than a part of a long line."""
@@ -73,7 +71,7 @@ class SearchPart(_Object, frozen=True, kw_only=True):
     error: str = ""
 
 
-class TextFilter(Generic[T]):
+class TextFilter[T]:
     """Selects the lines that contain a text, with all their parts."""
 
     def __init__(self, text: str) -> None:

@@ -113,7 +113,7 @@ def declared_policies(labels: Mapping[str, str]) -> Mapping[str, PortPolicy]:
     try:
         text = labels.get(DECLARED_NETWORKS_LABEL, "{}")
         return msgspec.json.decode(text, type=dict[str, PortPolicy])
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return {}
 
 

@@ -175,7 +175,7 @@ def unpack_archive(data: bytes, most_entries: int = MOST_ENTRIES) -> Archive:
             archive = Archive(entries=decode(body, type=tuple[Entry, ...]))
         else:
             archive = decode(body, type=Archive)
-    except (msgspec.DecodeError, RecursionError, UnicodeDecodeError):
+    except msgspec.DecodeError, RecursionError, UnicodeDecodeError:
         raise ValueError("the archive is damaged") from None
     problems = chain(_problems(archive.entries), _problems_of_parts(archive))
     if problem := next(problems, ""):
@@ -192,7 +192,7 @@ def archived_paths(labels: Mapping[str, str] | None) -> tuple[str, ...]:
     """Return the paths that a secret holds; none unless it is an archive."""
     try:
         return msgspec.json.decode((labels or {})[ARCHIVE_LABEL], type=tuple[str, ...])
-    except (KeyError, msgspec.DecodeError):
+    except KeyError, msgspec.DecodeError:
         return ()
 
 

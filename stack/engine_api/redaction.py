@@ -176,7 +176,7 @@ def _is_document(text: str, name: str) -> bool:
 def _redacted_document(text: str, redact: Callable[[Any], Any]) -> str:
     try:
         return json.dumps(redact(json.loads(text)), separators=(",", ":"))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return HIDDEN
 
 

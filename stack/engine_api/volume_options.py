@@ -4,8 +4,6 @@ An engine takes an existing volume as it is, whatever driver and options the mou
 client, the managers and the node compare them, all by this rule.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 

@@ -6,7 +6,7 @@ import threading
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Final, Self, TypeVar
+from typing import Final, Self
 
 from stack.engine.client import EngineClient
 from stack.engine.endpoint import STACKD_SOCKET
@@ -19,7 +19,6 @@ AT_ONCE: Final = 8
 """Below the ten logins at a time that a jump host's sshd accepts by default."""
 
 _MAX_LINE: Final = 600  # characters
-_Result = TypeVar("_Result")
 
 
 class Fleet:
@@ -106,14 +105,14 @@ class Fleet:
         self.managers.add(found.get(own_id))
         return found
 
-    def each(
-        self, hosts: Iterable[Host], work: Callable[[Host], _Result], *, at_once: int = AT_ONCE
-    ) -> dict[Host, _Result]:
+    def each[Result](
+        self, hosts: Iterable[Host], work: Callable[[Host], Result], *, at_once: int = AT_ONCE
+    ) -> dict[Host, Result]:
         """Run `work` on the hosts that have not failed yet, and return the successful results.
 
         A `StackError` of the work is reported as that host's failure.
         """
-        results: dict[Host, _Result] = {}
+        results: dict[Host, Result] = {}
 
         def attempt(host: Host) -> None:
             try:

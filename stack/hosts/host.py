@@ -7,8 +7,6 @@ shows it has to do that. `stack.hosts.fleet` works on many hosts at once.
 This module matches text of ssh and sudo.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import os

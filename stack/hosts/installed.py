@@ -120,7 +120,7 @@ def installed_on(host: Host, node_id: str) -> Installed:
         [state] = options.get("--state-dir", ["/var/lib/stackyard"])
         membership = host.run('cat "$1/membership.json" 2>/dev/null || echo {}', str(state))
         found_id = json.loads(membership).get("node_id")
-    except (ValueError, LookupError, AttributeError, TypeError):
+    except ValueError, LookupError, AttributeError, TypeError:
         raise HostError("the record of 'stackd install' is damaged: run it there") from None
     if found_id != node_id:
         raise HostError(f"this host is not node {node_id}")

@@ -48,7 +48,7 @@ class NodeCertificate:
         """Ask the node, and check that it is the expected one."""
         try:
             standing = _standing_of(self.step("inspect", {}))
-        except (LookupError, TypeError, ValueError, OverflowError):
+        except LookupError, TypeError, ValueError, OverflowError:
             raise HostError("its stackd gives no valid answer") from None
         if standing.node_id != self._node_id:
             raise HostError(
@@ -62,7 +62,7 @@ class NodeCertificate:
         printed = self._host.run(_STEP, self._program, self._socket, name, json.dumps(body))
         try:
             return json.loads(printed)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             raise HostError("its stackd gives no valid answer") from None
 
     def unlock(self, key: str) -> None:

@@ -202,7 +202,7 @@ def _read(path: Path) -> Package:
         digest = hashlib.sha256(files["CONTENTS"]).hexdigest()
     except OSError as error:
         raise UsageError(f"--package {path}: {error.strerror or error}") from None
-    except (tarfile.TarError, EOFError, KeyError, TypeError, ValueError):
+    except tarfile.TarError, EOFError, KeyError, TypeError, ValueError:
         raise UsageError(f"--package {path}: not a complete Stackyard package") from None
     return Package(path, version, machine, glibc, digest, size_bytes, stored_format, code)
 

@@ -4,8 +4,6 @@
 that is not a node yet, and so has no `node_id`.
 """
 
-from __future__ import annotations
-
 import json
 import secrets
 from collections.abc import Iterator, Mapping, Sequence
@@ -113,7 +111,7 @@ class PortCheck:
                 heard=set(found["heard"]),
                 seen={**found["seen"]},
             )
-        except (ValueError, TypeError, KeyError, RecursionError):
+        except ValueError, TypeError, KeyError, RecursionError:
             raise HostError("the check of its ports gave no valid answer") from None
         for port in (CONTROL, self._ports.needed):
             if port in arrivals.busy and not peer.node_id:

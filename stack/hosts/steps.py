@@ -67,7 +67,7 @@ def membership(host: Host) -> Json:
     try:
         swarm = json.loads(step(host, "membership") or "{}")
         return {} if swarm.get("LocalNodeState", "inactive") == "inactive" else dict(swarm)
-    except (ValueError, AttributeError, RecursionError):
+    except ValueError, AttributeError, RecursionError:
         raise HostError("its stackd gives no valid answer") from None
 
 

@@ -63,7 +63,7 @@ class ProjectDisk:
         """Return what a path is; one that cannot be looked at counts as a directory."""
         try:
             mode = self._files.stat(path).st_mode
-        except (FileNotFoundError, NotADirectoryError, ValueError):
+        except FileNotFoundError, NotADirectoryError, ValueError:
             return "missing"
         except OSError:
             return "directory"
@@ -253,7 +253,7 @@ def _mode_of(look: Callable[[str], os.stat_result], path: str) -> int:
     """Return the mode of a path; 0 if it cannot be looked at."""
     try:
         return look(path).st_mode
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0
 
 

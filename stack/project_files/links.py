@@ -71,7 +71,7 @@ class Links:
                 if not stat.S_ISLNK(self._files.lstat(place).st_mode):
                     continue
                 target = self._files.readlink(place)
-            except (OSError, ValueError):
+            except OSError, ValueError:
                 continue  # `realpath` goes on too, and ".." may follow
             yield place
             followed += 1

@@ -138,6 +138,6 @@ def _output_of_git(repository: str, *arguments: str, given: bytes = b"") -> byte
             timeout=_TIMEOUT_S,
             check=True,
         )
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return None
     return listed.stdout

@@ -1,7 +1,5 @@
 """Makes the names and labels of a stack's objects, and names of images, as Docker's client does."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,6 @@
 """Translates a project to the requests of the Engine API that create its objects."""
 
 from collections.abc import Callable, Mapping
-from typing import TypeVar
 
 import msgspec
 
@@ -19,8 +18,6 @@ from stack.translate.preparation import prepared
 from stack.translate.secrets_configs import object_request
 from stack.translate.service import service_spec
 from stack.translate.volume_policies import declining
-
-Declared = TypeVar("Declared", bound=DeclaredObject)
 
 
 class FirstFill(msgspec.Struct, frozen=True, kw_only=True):
@@ -135,7 +132,7 @@ def stack_spec(compose: Compose, tree: Tree | None = None) -> StackSpec:
     )
 
 
-def _declared(
+def _declared[Declared: DeclaredObject](
     compose: Compose, items: Mapping[str, Declared], request: Callable[[str, Declared], Json]
 ) -> tuple[tuple[Json, ...], tuple[str, ...]]:
     """The requests for objects, and the names of external ones."""

@@ -1,7 +1,5 @@
 """The tests that the tables of the API's coverage name."""
 
-from __future__ import annotations
-
 from tests.compat.api_coverage import FIELDS, OPERATIONS, OWN_OPERATIONS
 from tests.compat.swarm_parity import PARITY
 

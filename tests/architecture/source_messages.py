@@ -1,7 +1,5 @@
 """Finds the messages in the source."""
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Iterator
 from pathlib import Path

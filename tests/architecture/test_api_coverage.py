@@ -1,7 +1,5 @@
 """Every API operation and member of a service's spec has an answer and a test that exists."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.architecture.covering_tests import ALL_OPERATIONS, PROMISES, TESTS

@@ -3,8 +3,6 @@
 ``pytest tests/architecture --rewrite`` rewrites the blocks; review the difference.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 import shlex

@@ -1,7 +1,5 @@
 """The lock file and the list of packages match the dependencies of the project."""
 
-from __future__ import annotations
-
 import json
 import re
 import tomllib
@@ -12,7 +10,7 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 ROOT = Path(__file__).parents[2]
-LINUX = {"sys_platform": "linux", "platform_machine": "x86_64", "python_version": "3.11"}
+LINUX = {"sys_platform": "linux", "platform_machine": "x86_64", "python_version": "3.15"}
 INTEL_MAC = {**LINUX, "sys_platform": "darwin"}
 ARM_MAC = {**INTEL_MAC, "platform_machine": "arm64"}
 
@@ -31,7 +29,7 @@ def version_of(pinned: Requirement) -> str:
 
 
 def applies(wanted: Requirement, system: dict[str, str]) -> bool:
-    return not wanted.marker or wanted.marker.evaluate({**system, "python_full_version": "3.11.0"})
+    return not wanted.marker or wanted.marker.evaluate({**system, "python_full_version": "3.15.0"})
 
 
 def versions_on(system: dict[str, str]) -> dict[str, str]:

@@ -1,7 +1,5 @@
 """Users find their facts in the pages for users, and need no design page for them."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Packages contain all tracked files of `stack` and `cluster`, and no others."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -5,8 +5,6 @@ before it fails: the process hangs meanwhile.  The texts here are made of the pa
 letters: what leads to one of its repetitions, then a long run of a letter or of two.
 """
 
-from __future__ import annotations
-
 import ast
 import importlib
 import json

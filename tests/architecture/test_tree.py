@@ -1,7 +1,5 @@
 """The layout of the source tree: rules for packages and files that import-linter cannot check."""
 
-from __future__ import annotations
-
 import ast
 import graphlib
 import re

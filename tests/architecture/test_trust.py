@@ -1,7 +1,5 @@
 """Every limit of a party in docs/reference/security.md is shown by tests that exist."""
 
-from __future__ import annotations
-
 import ast
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Every command in a document is typed by a test, or listed with a reason."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.e2e.manual.manual_commands import TYPED

@@ -1,7 +1,5 @@
 """The systemd units start the installed programs, and the network process before the engine."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from configparser import RawConfigParser

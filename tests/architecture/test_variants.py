@@ -1,7 +1,5 @@
 """A run without the costly variants still has a test of each mechanism."""
 
-from __future__ import annotations
-
 import re
 
 from tests.architecture.covering_tests import TESTS as TESTS_OF_THE_API

@@ -4,8 +4,6 @@
 one of them has another meaning or is part of an interface that must not change.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple

@@ -4,8 +4,6 @@
 them and all below it, unless they have a row of their own.
 """
 
-from __future__ import annotations
-
 from typing import Literal, NamedTuple
 
 Answer = Literal["yes", "partly", "no"]

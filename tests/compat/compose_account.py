@@ -4,8 +4,6 @@ An option works if `stack` declares it, and is refused if `stack.cli.compose_adv
 it. The two tables here name the declared ones that do not have Compose's effect.
 """
 
-from __future__ import annotations
-
 import re
 
 import click

@@ -1,7 +1,5 @@
 """Where `stack config` differs from `docker compose config` 5.5.1, and why."""
 
-from __future__ import annotations
-
 import copy
 from typing import Any
 

@@ -8,8 +8,6 @@
 This module matches text of Docker Compose.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -12,8 +12,6 @@ with the current output of the program, or rewrites them.  The recordings are of
 package docker-compose of conda-forge.  Tests need only them, not the program.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """A real Docker Engine in a network namespace of its own, and an API server in front of it."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

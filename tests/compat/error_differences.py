@@ -1,7 +1,5 @@
 """Where our answers to the recorded requests of the error contract differ, and why."""
 
-from __future__ import annotations
-
 _OWN_DECODER = "The error for a malformed request is worded differently and names the field."
 _OURS_IS_400 = "Invalid requests get status 400 in cases where Docker Swarm 20.10 returns 500."
 

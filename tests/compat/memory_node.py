@@ -1,7 +1,5 @@
 """A `LocalNode` whose cluster lives in a `MemoryStore`: one manager, no consensus, no agents."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import (
@@ -274,7 +272,7 @@ class MemoryNode:
     async def wait_leader(self) -> bool:
         return True
 
-    async def forward(self, request: ForwardRequest) -> AsyncGenerator[ForwardPart, None]:
+    async def forward(self, request: ForwardRequest) -> AsyncGenerator[ForwardPart]:
         raise AssertionError("the only manager leads")
         yield
 

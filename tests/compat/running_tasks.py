@@ -1,7 +1,5 @@
 """Puts running tasks into the store, as orchestrator, scheduler and agents would make them."""
 
-from __future__ import annotations
-
 from cluster.model.ids import TaskId
 from cluster.model.meta import Meta
 from cluster.model.services.endpoint import PortConfig

@@ -1,7 +1,5 @@
 """Where a stack's objects differ from those of `docker stack deploy` 28.2.2, and why."""
 
-from __future__ import annotations
-
 _FURTHER = "Many keys that Swarm ignores take effect, such as `shm_size` and `security_opt`."
 
 DIFFERENCES: dict[str, str] = {

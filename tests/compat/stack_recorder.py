@@ -6,8 +6,6 @@ runs the `docker` on PATH for each directory or file below tests/compat/stack an
 its create requests beside it as JSON.  tests/compat/test_stack_requests.py compares ours with them.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

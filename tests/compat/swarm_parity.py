@@ -3,8 +3,6 @@
 The tests that are named judge; `test_scenario[NAME]` is the script NAME.txt beside its test.
 """
 
-from __future__ import annotations
-
 from tests.compat.api_coverage import Row
 
 _SCENARIO = "scenarios/orchestrator/test_orchestrator_scenarios.py::test_scenario[{}]"

@@ -5,8 +5,6 @@ its commands send since: with each stands where that is from.  Addresses are val
 type there, so one wrong address in an answer makes the whole command fail.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import json
 from collections.abc import AsyncIterator, Iterator, Mapping

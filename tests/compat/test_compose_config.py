@@ -1,7 +1,5 @@
 """Compose files mean the same as for docker-compose, compared with recordings of 5.5.1."""
 
-from __future__ import annotations
-
 import json
 import os
 from typing import Any

@@ -3,8 +3,6 @@
 Servers and configuration are those of the test, and no combination leads to a socket of this machine.
 """
 
-from __future__ import annotations
-
 import os
 import ssl
 import subprocess

@@ -1,10 +1,8 @@
 """The Docker SDK for Python against our server: its spelling of members, reused connections."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import docker as sdk
 import pytest
@@ -14,10 +12,8 @@ from tests.compat.conftest import IMAGE, DockerCli
 
 pytestmark = pytest.mark.integration
 
-T = TypeVar("T")
 
-
-async def _with_client(docker: DockerCli, work: Callable[[Any], T]) -> T:
+async def _with_client[T](docker: DockerCli, work: Callable[[Any], T]) -> T:
     """Run `work` in a thread, as the SDK blocks."""
 
     def run() -> T:

@@ -1,7 +1,5 @@
 """Calls of the Docker SDK for Python that manage a swarm, in the SDK's own spelling."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Docker's command works with the local engine through our socket."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import json

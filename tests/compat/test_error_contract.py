@@ -4,8 +4,6 @@ The answers in `errors-and-edges.json` were recorded from Docker Swarm 20.10.  O
 the place of a member; where they say something else, `error_differences.py` says why.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import re

@@ -1,7 +1,5 @@
 """``docker events`` shows the events of the cluster and of the local engine together."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

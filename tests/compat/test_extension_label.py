@@ -1,7 +1,5 @@
 """Docker's client can set and change the extension label."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

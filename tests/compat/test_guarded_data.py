@@ -1,7 +1,5 @@
 """Docker's client, which sends one request for each service, cannot take data from a stack."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """``stack … --filter`` lists what Docker's client lists with the same filters."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 

@@ -1,7 +1,5 @@
 """``stack … --format TEMPLATE`` prints what Docker's client prints for the same template."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 

@@ -1,7 +1,5 @@
 """Docker's client works with an engine whose API is older than the one that the manager offers."""
 
-from __future__ import annotations
-
 import re
 
 import aiohttp

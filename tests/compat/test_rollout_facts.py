@@ -1,7 +1,5 @@
 """The client derives the same facts about a service from the API as the leader from its store."""
 
-from __future__ import annotations
-
 from typing import Any, cast
 
 import pytest

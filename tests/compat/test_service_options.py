@@ -1,7 +1,5 @@
 """``stack service create`` and ``update`` have the same options as Docker's client."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import json

@@ -3,8 +3,6 @@
 The expected bodies are recordings of `docker stack deploy` 28.2.2, see stack_recorder.py.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

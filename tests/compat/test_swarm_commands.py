@@ -1,7 +1,5 @@
 """The cluster commands of Docker's client against our server."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

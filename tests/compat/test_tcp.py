@@ -1,7 +1,5 @@
 """Clients over TCP: mutual TLS, and upgraded connections that close each direction separately."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import os

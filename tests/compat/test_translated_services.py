@@ -3,8 +3,6 @@
 Both use the structures of `stack.engine_api.extensions`; this is what becomes of their values.
 """
 
-from __future__ import annotations
-
 import json
 
 import msgspec

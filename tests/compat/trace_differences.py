@@ -1,7 +1,5 @@
 """Where recorded commands of Docker Swarm have another result here, and why."""
 
-from __future__ import annotations
-
 DIFFERENCES: dict[str, str] = {
     "54f-logs-notail-err": "a wrong tail is a 400, where Docker Swarm 20.10 says 500",
 }

@@ -1,7 +1,5 @@
 """Three hosts with one cluster for all end-to-end tests of a part, reset before each test."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Callable, Iterator

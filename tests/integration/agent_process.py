@@ -1,7 +1,5 @@
 """An agent in its own process, to be killed: agent_process.py ENGINE_SOCKET DIRECTORY TASK_JSON."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from pathlib import Path

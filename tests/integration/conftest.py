@@ -1,7 +1,5 @@
 """One host with a real Docker Engine, for all tests of a run."""
 
-from __future__ import annotations
-
 import gc
 import signal
 import subprocess

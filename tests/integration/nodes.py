@@ -1,7 +1,5 @@
 """A worker on a real Docker Engine."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """The real restic, with data and destinations for it."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """`scripts/bootstrap` notices a busybox that needs libraries, and runs only once at a time."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

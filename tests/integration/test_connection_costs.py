@@ -4,8 +4,6 @@ The servers run in a process of their own (`tests.support.open_ports`). With ``-
 the measurements that docs/design/api.md rounds.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -1,7 +1,5 @@
 """A container's log, read from a real Docker Engine."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from contextlib import aclosing

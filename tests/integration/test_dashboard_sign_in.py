@@ -1,14 +1,12 @@
 """Signing in to the page, and requests of other pages, in Chromium."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager
 from http.server import HTTPServer, SimpleHTTPRequestHandler
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple
 
 import aiohttp
 import pytest
@@ -27,8 +25,6 @@ if TYPE_CHECKING:
 
 LIMIT_S = 30
 
-T = TypeVar("T")
-
 
 class Manager(NamedTuple):
     """Where a manager serves the page, a read-only token for it, and how to remove that."""
@@ -39,7 +35,9 @@ class Manager(NamedTuple):
 
 
 @contextmanager
-def served(opened: AbstractAsyncContextManager[T]) -> Iterator[tuple[T, asyncio.AbstractEventLoop]]:
+def served[T](
+    opened: AbstractAsyncContextManager[T],
+) -> Iterator[tuple[T, asyncio.AbstractEventLoop]]:
     """Serve in a thread with a loop of its own: Playwright needs this one."""
     found: list[T] = []
     is_ready, loop = threading.Event(), asyncio.new_event_loop()

@@ -1,7 +1,5 @@
 """`stack deploy` against a real Docker Swarm, which ignores our extension label."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The rules of `cluster.rules.engine_limits` against a real engine."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from typing import Any

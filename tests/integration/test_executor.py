@@ -1,7 +1,5 @@
 """The agent and the executor on a real Docker Engine."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

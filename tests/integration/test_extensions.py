@@ -1,7 +1,5 @@
 """Settings of the extension label on a real Docker Engine, and what a node forbids."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A manager whose disk is full goes on, one whose disk fails stops, and neither loses data."""
 
-from __future__ import annotations
-
 import errno
 import os
 import subprocess

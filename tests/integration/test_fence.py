@@ -1,7 +1,5 @@
 """The guard of a lease does not share the fate of stackd's unit, on a host with systemd."""
 
-from __future__ import annotations
-
 import json
 import tempfile
 import time

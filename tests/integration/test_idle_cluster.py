@@ -1,7 +1,5 @@
 """The benchmark of the control plane starts its cluster and returns figures."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """``stackd install`` on a host with systemd and a Docker Engine, from this checkout."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The short seccomp profile reaches containers, and refuses what would give them capabilities."""
 
-from __future__ import annotations
-
 import pytest
 
 from tools.lab import seccomp

@@ -1,7 +1,5 @@
 """The lowest releases that pyproject.toml allows pass the tests nearest to each dependency."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys
@@ -29,10 +27,8 @@ TESTS = {
     "tzdata": "cluster/model/services/test_cron.py",
     "tabulate": "stack/cli/output/test_tables.py",
     "msgspec": "stack/engine/test_registry_logins.py cluster/store/test_codec.py",
-    "immutables": "cluster/store/test_table.py",
     "packaging": "stack/hosts/test_building.py",
     "pip": "stack/hosts/test_building.py",
-    "zstandard": "stack/hosts/test_building.py",
 }
 """Below tests/unit. They include those that fail with releases which were once allowed."""
 

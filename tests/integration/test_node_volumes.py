@@ -1,7 +1,5 @@
 """The plain containers that write to a node's volumes, followed on a real Docker Engine."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Snapshots are deleted for a user and by their schedule, with the real restic."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Both ends of the relay with the real restic, and what a worker can do with what it is given."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib

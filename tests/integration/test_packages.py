@@ -1,7 +1,5 @@
 """The archive and the .deb of scripts/package; the latter on a host with systemd and an engine."""
 
-from __future__ import annotations
-
 import json
 import platform
 import runpy

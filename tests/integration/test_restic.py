@@ -1,7 +1,5 @@
 """The real restic, with a directory, with another host and with a bucket."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """Secrets and configs of tasks on a real Docker Engine."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Literal

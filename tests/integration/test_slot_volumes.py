@@ -1,7 +1,5 @@
 """What tasks keep in anonymous volumes and in the VOLUMEs of images, on a real Docker Engine."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import AsyncIterator, Iterator

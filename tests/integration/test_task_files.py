@@ -1,7 +1,5 @@
 """Files of tasks, on real mounts."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import stat

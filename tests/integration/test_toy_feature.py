@@ -1,7 +1,5 @@
 """A feature needs nothing but its place in the lists: a real node runs a toy, and runs without any."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager

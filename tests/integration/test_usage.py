@@ -1,7 +1,5 @@
 """Counters that are read from the kernel equal those of `docker stats`."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Volumes that stand for paths of a project, on a real Docker Engine."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path

@@ -4,8 +4,6 @@ The files are real. Only git is not, as it would take longer to start than a com
 a checkout keeps the list of its tracked files where `tracked_lines` reads it.
 """
 
-from __future__ import annotations
-
 import hashlib
 import shutil
 from collections.abc import Callable

@@ -5,8 +5,6 @@ leader and the hosts (`data_hosts`) run in virtual time. Only consensus, heartbe
 left out.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import gc

@@ -5,8 +5,6 @@ the hosts, a relative path of `data_programs`, ``anonymous`` for an anonymous vo
 `IMAGE_VOLUMES`. Its option is ``ro``, or for a relative path the volume whose settings it has.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.simulation.data_scenarios import Scenario

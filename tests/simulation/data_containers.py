@@ -1,7 +1,5 @@
 """The containers of `data_simulation`: what each one has mounted, and where it finds a path."""
 
-from __future__ import annotations
-
 import asyncio
 import posixpath
 from dataclasses import dataclass, field

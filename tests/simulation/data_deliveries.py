@@ -3,8 +3,6 @@
 The node's real code delivers. The judge only compares the volume's files before and after.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from cluster.executor.fills import path_volume

@@ -4,8 +4,6 @@ Three judges see each deployment: `data_edits` whether source files arrive, `dat
 data is left behind in silence, and `data_node_directory` what becomes of the data of Compose.
 """
 
-from __future__ import annotations
-
 import json
 import re
 

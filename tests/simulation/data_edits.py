@@ -4,8 +4,6 @@ Beside no data they must arrive, also after a rollback. So must those of ``./src
 repository, whatever caches the program writes there.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 

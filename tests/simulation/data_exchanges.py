@@ -1,7 +1,5 @@
 """Judges that a restore exchanges all of its volumes or none, as the hosts see it."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 
 from tests.simulation.data_ledger import Ledger, Use

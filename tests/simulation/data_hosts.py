@@ -5,8 +5,6 @@ that is cut off goes on until its lease ends, and none starts while the agent's 
 writer. The end of a container is reported only after its first write to a volume.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from pathlib import Path

@@ -5,8 +5,6 @@ real `VolumeFences` with real files; only the guard's process is played. No volu
 while a container still writes to it, and no container may be killed where that helps nobody.
 """
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 from unittest.mock import patch

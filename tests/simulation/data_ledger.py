@@ -5,8 +5,6 @@ hosts, and what the user has asked for. The content of a volume, a path or a bac
 the writes that it has received, so "is older" means "lacks a write".
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass, field

@@ -11,8 +11,6 @@
 What the node has in such a volume must be set aside, which `data_ledger` checks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from cluster.model.tasks.task import Task

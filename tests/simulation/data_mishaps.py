@@ -4,8 +4,6 @@ It adds steps to `data_simulation`, and all judgments of `data_ledger` apply. Be
 that can be read must get backups, and an interrupted command must do what it says.
 """
 
-from __future__ import annotations
-
 import io
 import tarfile
 from random import Random

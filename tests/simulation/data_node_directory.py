@@ -4,8 +4,6 @@ If the path's volume has no data, services must go on with the directory's. If i
 deployment must be refused until the user has chosen.
 """
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

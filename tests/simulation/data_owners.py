@@ -4,8 +4,6 @@ It reads nothing that the cluster stores about previews. A service has a label w
 the command that has deployed it, and a volume belongs to the containers that start on it.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from typing import NamedTuple

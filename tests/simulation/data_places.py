@@ -4,8 +4,6 @@
 when it is renamed, becomes read-only, or the directory above it is mounted in its place.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ file, under names that collide and are used again, and with fixed names of volum
 preview's. `data_owners` judges what happens to each volume.
 """
 
-from __future__ import annotations
-
 import json
 from random import Random
 from typing import Any

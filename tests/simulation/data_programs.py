@@ -5,8 +5,6 @@ programs run in the cluster's containers, under Compose on a node, and on the la
 are of no value.
 """
 
-from __future__ import annotations
-
 import os
 import posixpath
 from collections.abc import Callable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Takes the steps of the leader of `data_cluster` to the volumes of its hosts."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

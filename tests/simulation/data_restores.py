@@ -4,8 +4,6 @@ It adds steps to `data_simulation`. `data_exchanges` judges that no restore is h
 `data_ledger` that a backup stays as long as a command has said, even if it is damaged.
 """
 
-from __future__ import annotations
-
 from random import Random
 
 from cluster.features.volumes.asides import asides_on

@@ -1,7 +1,5 @@
 """Makes the scenarios of `data_simulation`: from a seed, a compose file and a list of steps."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Literal, NamedTuple
 

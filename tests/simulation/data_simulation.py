@@ -6,8 +6,6 @@ each step, and `data_deployments` what deployments promise. Steps choose their o
 run, so any of them can be left out: `shortest` does that with a sequence that fails.
 """
 
-from __future__ import annotations
-
 import re
 import traceback
 from collections import Counter

@@ -1,15 +1,11 @@
 """The user of `data_simulation`: types commands, makes the random choices, and keeps the story."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from random import Random
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from tests.simulation.data_cluster import PATIENCE_S, DataCluster
-
-T = TypeVar("T")
 
 WRONG_USAGE = 2
 _INTERRUPTED = 130
@@ -69,10 +65,10 @@ class User:
         self._cluster.seen[name if result.is_done else f"{name} refused"] += 1
         return result
 
-    def pick(self, choices: Sequence[T]) -> T:
+    def pick[T](self, choices: Sequence[T]) -> T:
         return choices[int(self.rng.random() * len(choices))]
 
-    def some(self, choices: Sequence[T]) -> list[T]:
+    def some[T](self, choices: Sequence[T]) -> list[T]:
         """Return one of the choices, if there is any."""
         return [self.pick(choices)] if choices else []
 

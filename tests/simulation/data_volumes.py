@@ -5,8 +5,6 @@ directory, on which the node's real code works: it delivers files, compares them
 volume holds, and takes over directories.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import shutil

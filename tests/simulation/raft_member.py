@@ -1,7 +1,5 @@
 """A member of a simulated group: `RaftCore` with the real storage on a simulated disk."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import random

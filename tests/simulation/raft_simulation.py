@@ -14,8 +14,6 @@ A long run consists of periods of some minutes. Each has other rates of faults, 
 Then removed members disappear, so that new ones can join.
 """
 
-from __future__ import annotations
-
 import contextlib
 import heapq
 import math
@@ -185,7 +183,7 @@ class Simulation:
         can_fail = disk.is_hurt
         try:
             node.open(self.rng)
-        except (Died, FatalStorageError):
+        except Died, FatalStorageError:
             if not can_fail:
                 raise
             node.stop(power_lost=self.rng.random() < 0.5)

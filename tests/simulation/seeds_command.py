@@ -11,8 +11,6 @@ scripts/simulate --seeds 0..999 --mishaps    of these, only emptied or failing v
 scripts/simulate --seeds 0..999 --leases     of these, only hanging engines and daemons, and fencing
 """
 
-from __future__ import annotations
-
 import argparse
 import logging
 import os
@@ -135,7 +133,7 @@ def results(
     numbers, families = zip(*work, strict=True) if work else ((), ())
     same = [options.steps] * len(work), [options.hours] * len(work)
     if options.jobs == 1:
-        yield from map(run, numbers, families, *same)
+        yield from map(run, numbers, families, *same, strict=False)
         return
     with ProcessPoolExecutor(options.jobs) as pool:
         chunk = 1 if options.hours else 20

@@ -1,7 +1,5 @@
 """A project that the real ``stack`` deploys to a simulated cluster; tests write for its containers."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """A stack that is deployed to a cluster in virtual time."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Simulated hosts that keep the volumes of their tasks."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 

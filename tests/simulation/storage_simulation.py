@@ -6,8 +6,6 @@ full. After a restart, all completed calls must be there, and an interrupted one
 at all. What one restart has not found must not appear later.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import random
@@ -111,7 +109,7 @@ class StorageSimulation:
         )
         try:
             doing()
-        except (Died, FatalStorageError):
+        except Died, FatalStorageError:
             self.end(power_lost=self.rng.random() < 0.5)
             self.start()
 

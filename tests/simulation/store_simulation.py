@@ -7,8 +7,6 @@ loop. A manager that was told to end, or whose disk has failed, must end.
 `raft_simulation` runs the algorithm alone, which is faster, and checks its rules at each step.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses
@@ -566,7 +564,7 @@ class StoreSimulation:
         try:
             async with asyncio.timeout(CLIENT_TIMEOUT_S):
                 state = await self._current(member)
-        except (TimeoutError, Unavailable):
+        except TimeoutError, Unavailable:
             return None
         found = state.networks.get(key)
         value = (found.spec.labels or {}).get(LABEL)
@@ -606,7 +604,7 @@ class StoreSimulation:
                 outcome, returned = "done", loop.time()
         except OutOfSequence:
             outcome, returned = "refused", loop.time()
-        except (TimeoutError, Unavailable):
+        except TimeoutError, Unavailable:
             pass
         finally:  # also when the client is cancelled
             self.history.append(

@@ -1,7 +1,5 @@
 """All reconcilers together until nothing changes, with the simulated nodes of `ClusterModel`."""
 
-from __future__ import annotations
-
 import itertools
 from collections import Counter
 from typing import Any

@@ -1,7 +1,5 @@
 """No sequence of commands and faults loses data in silence, and the simulation finds former bugs."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator
 from itertools import count, islice

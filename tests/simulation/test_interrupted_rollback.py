@@ -1,7 +1,5 @@
 """The remedies for a rollback that a client left unfinished: the real ``stack`` and leader."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """A change of leaders at any time does not change the final state."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Callable

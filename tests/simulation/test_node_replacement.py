@@ -3,8 +3,6 @@
 Only the part that needs SSH is left out; `tests/e2e/hosts/test_node_replace.py` has that.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 from functools import partial

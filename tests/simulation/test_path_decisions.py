@@ -4,8 +4,6 @@ No program runs in the containers; a test writes for them. Projects are in no gi
 a test makes one.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

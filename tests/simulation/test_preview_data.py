@@ -1,7 +1,5 @@
 """``--data-from`` with the real client, API and leader, on the hosts of the simulation of data."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any

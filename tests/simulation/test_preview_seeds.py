@@ -1,7 +1,5 @@
 """No preview removes or changes another stack's data, and the simulation finds one that does."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 

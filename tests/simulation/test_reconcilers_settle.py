@@ -3,8 +3,6 @@
 And for any course of events: the cluster ends up as its specs say once the events cease.
 """
 
-from __future__ import annotations
-
 import typing
 from typing import Any
 

@@ -3,8 +3,6 @@
 The reconcilers, the API's conversions and the client's wait are real. Nodes and time are simulated.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable
 from typing import Any, NamedTuple

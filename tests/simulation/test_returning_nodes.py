@@ -1,7 +1,5 @@
 """A node that was down returns with its tasks running, among all reconcilers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Atomic deployments while leaders change: everything is kept, or everything is rolled back."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

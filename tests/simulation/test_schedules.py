@@ -1,7 +1,5 @@
 """Scheduled services under a clock that the tests move, with leaders that are lost."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections import Counter

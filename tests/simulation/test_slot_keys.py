@@ -1,7 +1,5 @@
 """Under random events, reconciling single slots decides what reconciling whole services does."""
 
-from __future__ import annotations
-
 import json
 import random
 

@@ -3,8 +3,6 @@
 Unless a test says so, no node reports a new volume: nothing may depend on such a report.
 """
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Simulated storages lose no data, and the simulation finds bugs that are inserted on purpose."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Stores with random faults are linearizable, and the simulation finds inserted bugs."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 
@@ -91,7 +89,7 @@ def cancellations_are_lost(monkeypatch: pytest.MonkeyPatch) -> None:
             try:
                 await super().__aexit__(*failure)
             except BaseExceptionGroup:
-                asyncio.current_task().uncancel()  # or Python 3.13 would cancel again
+                asyncio.current_task().uncancel()  # or Python would cancel again
                 raise
 
     monkeypatch.setattr(leader_duties, "TaskGroup", ForgetfulGroup)

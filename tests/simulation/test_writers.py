@@ -1,7 +1,5 @@
 """One member has one writer; `ClusterModel` compares each plan with what its reconciler declares."""
 
-from __future__ import annotations
-
 import typing
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """A project whose only service is built from one file, so that a test can see which code runs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from subprocess import CompletedProcess
 

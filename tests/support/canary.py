@@ -1,7 +1,5 @@
 """Services and clients that send a canary, and a listener for it between the hosts of a lab."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import subprocess

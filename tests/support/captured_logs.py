@@ -1,7 +1,5 @@
 """Captures log events in tests."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator, Mapping
 from typing import Any

@@ -5,8 +5,6 @@ who may move them; a task never changes its node; a plan changes only what its r
 and leaves nothing to plan once it is carried out.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import heapq
 from collections.abc import Callable, Iterable

@@ -3,8 +3,6 @@
 An option that many commands share is described once, at the top.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator

@@ -10,8 +10,6 @@ Blocks end with a blank line. `pytest --rewrite` writes the present output into 
 difference is for review.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The metrics that a module of `cluster.metrics` declares."""
 
-from __future__ import annotations
-
 from types import ModuleType
 
 from cluster.metrics.page import Metric

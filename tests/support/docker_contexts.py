@@ -1,7 +1,5 @@
 """Writes contexts as ``docker context create`` stores them."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import shutil

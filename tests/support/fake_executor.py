@@ -1,7 +1,5 @@
 """An `Executor` in memory, whose containers do what a test says."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 from collections.abc import AsyncGenerator, Callable
@@ -80,7 +78,7 @@ class FakeExecutor:
 
     async def log(
         self, task: Task, options: LogOptions, is_wanted: Callable[[], bool]
-    ) -> AsyncGenerator[list[LogLine], None]:
+    ) -> AsyncGenerator[list[LogLine]]:
         del is_wanted
         self.check()
         if task.id not in self.printed:

@@ -1,7 +1,5 @@
 """Finds the files that contain a text, for tests of secrets that must be on no disk."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

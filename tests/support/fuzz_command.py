@@ -1,7 +1,5 @@
 """The command `scripts/fuzz`: random input for everything that clients and files can reach."""
 
-from __future__ import annotations
-
 import argparse
 import resource
 import sys

@@ -1,7 +1,5 @@
 """Measures whether the time for an operation grows faster than its input."""
 
-from __future__ import annotations
-
 import gc
 import sys
 import time

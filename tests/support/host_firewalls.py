@@ -3,8 +3,6 @@
 Their files lie over /usr for one command at a time, and their settings go into the host's own /etc.
 """
 
-from __future__ import annotations
-
 import contextlib
 import signal
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """A clock that only tests advance."""
 
-from __future__ import annotations
-
 from cluster.model.units import SECOND_NS, Timestamp
 
 START = Timestamp(1_700_000_000 * SECOND_NS)

@@ -4,12 +4,9 @@ Every entry goes through the codec, so that an object that could not be stored f
 Subscribers get the changes themselves, as on the leader.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -21,8 +18,6 @@ from cluster.store.codec import decode_entry, encode_entry
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Committed, Transaction
 from tests.support.manual_clock import ManualClock
-
-T = TypeVar("T")
 
 
 class MemorySubscription:
@@ -81,13 +76,13 @@ class MemoryStore:
     def view(self) -> ClusterState:
         return self._committed
 
-    async def update(self, work: Callable[[Transaction], T]) -> T:
+    async def update[T](self, work: Callable[[Transaction], T]) -> T:
         async with self._writing:
             result, revision = self._propose(work)
         await self._wait_committed(revision)
         return result
 
-    async def compute_update(self, work: Callable[[Transaction], T]) -> T:
+    async def compute_update[T](self, work: Callable[[Transaction], T]) -> T:
         async with computation.turn(), self._writing:
             tx = self._begin()
             result = await computation.compute_in_turn(lambda: work(tx))
@@ -107,7 +102,7 @@ class MemoryStore:
 
     # -- for tests ---------------------------------------------------------------------------
 
-    def commit(self, work: Callable[[Transaction], T]) -> T:
+    def commit[T](self, work: Callable[[Transaction], T]) -> T:
         """Do an update at once, without an event loop; not while held."""
         assert self._released.is_set(), "the store is held"
         result, _ = self._propose(work)
@@ -141,7 +136,7 @@ class MemoryStore:
     def release(self) -> None:
         self._released.set()
 
-    def _propose(self, work: Callable[[Transaction], T]) -> tuple[T, int]:
+    def _propose[T](self, work: Callable[[Transaction], T]) -> tuple[T, int]:
         tx = self._begin()
         result = work(tx)
         return result, self._append(tx)

@@ -1,7 +1,5 @@
 """Finds what the hosts of a cluster still have of removed networks."""
 
-from __future__ import annotations
-
 from tools.lab.cluster import HOSTS, Cluster
 
 IN_KERNEL = """

@@ -1,7 +1,5 @@
 """An image with a later major version of PostgreSQL than the other images of the tests have."""
 
-from __future__ import annotations
-
 import json
 import tarfile
 from pathlib import Path

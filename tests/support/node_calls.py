@@ -4,8 +4,6 @@
 so one that no method can read shows whether it is authorized, and has no effect.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

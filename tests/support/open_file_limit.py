@@ -1,7 +1,5 @@
 """Lowers the limit for open files of this process for a while."""
 
-from __future__ import annotations
-
 import resource
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -5,8 +5,6 @@ of Python, OpenSSL and gRPC alike. It prints its ports as JSON. For each line of
 prints how many bytes are allocated.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import gc

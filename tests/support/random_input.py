@@ -5,8 +5,6 @@ over their documented errors, and fails for any other. `scripts/fuzz` runs targe
 `tests/unit/test_random_input.py` some cases of each.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import copy
@@ -17,7 +15,7 @@ import types
 import typing
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 from hypothesis import HealthCheck, Phase, given, seed, settings
@@ -71,7 +69,6 @@ from tests.support.growth import seconds_of
 from tests.support.memory_store import MemoryStore
 from tools.support.builders import make_network, make_node
 
-T = TypeVar("T")
 Json = dict[str, Any]
 
 MOST_S = 1.0
@@ -371,7 +368,7 @@ def _check_compose(text: str) -> None:
 def _tree(file: Path) -> Any:
     try:
         return to_plain(read_yaml(file.read_bytes(), file.name)[0])
-    except (StackError, IndexError):
+    except StackError, IndexError:
         return {}
 
 

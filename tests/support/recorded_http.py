@@ -1,7 +1,5 @@
 """Records the requests and responses between a client and a server."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import io
@@ -156,7 +154,7 @@ def _exchanges(sent: bytes, got: bytes) -> Iterator[Exchange]:
         answer = http.client.HTTPResponse(_Sock(answers), method=method)  # type: ignore[arg-type]
         try:
             answer.begin()
-        except (http.client.HTTPException, ValueError):
+        except http.client.HTTPException, ValueError:
             return  # it was cut off before an answer
         if answer.status == 101:
             yield Exchange(method, path, 101, None)

@@ -4,8 +4,6 @@ The worker's engine has one container of a task and one plain one. A command in 
 in capital letters, and ends after the input has.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re
@@ -72,7 +70,7 @@ class SmallEngine:
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
             await self._respond(reader, writer)
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             pass
         finally:
             writer.close()

@@ -5,8 +5,6 @@ no option for less. It reads the cost from the key file, though. The formats are
 design document, "Keys, Encryption and MAC".
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

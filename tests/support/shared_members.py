@@ -1,7 +1,5 @@
 """Members of stored objects that several reconcilers write, and why they do not conflict."""
 
-from __future__ import annotations
-
 _SPEC = "a service has one mode; a rollout restores the specs of its stack, which ends all updates"
 _RUNS = "a rollout restarts only jobs without a timetable"
 

@@ -8,8 +8,6 @@ directories. After a failed sync the kernel marks the pages as clean: they can b
 written.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import fcntl

@@ -1,15 +1,11 @@
 """An event loop in virtual time in which every disk write takes long."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from cluster.replication.driver import Driver
 from tests.support.virtual_time import VirtualLoop
-
-T = TypeVar("T")
 
 
 class SlowDiskLoop(VirtualLoop):
@@ -22,7 +18,7 @@ class SlowDiskLoop(VirtualLoop):
         self._takes_s = takes_s
         self._free_at_s: dict[int, float] = {}
 
-    def run_in_executor(self, executor: Any, func: Callable[..., T], *args: Any) -> Any:
+    def run_in_executor[T](self, executor: Any, func: Callable[..., T], *args: Any) -> Any:
         """Run `func`; each executor has one thread."""
         future: asyncio.Future[T] = self.create_future()
         result = func(*args)
@@ -34,7 +30,7 @@ class SlowDiskLoop(VirtualLoop):
         return future
 
 
-def run_on_slow_disks(main: Coroutine[Any, Any, T], takes_s: float) -> T:
+def run_on_slow_disks[T](main: Coroutine[Any, Any, T], takes_s: float) -> T:
     """Run a coroutine in which each write takes `takes_s` of virtual time."""
     with asyncio.Runner(loop_factory=lambda: SlowDiskLoop(takes_s)) as runner:
         return runner.run(main)

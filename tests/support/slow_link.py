@@ -1,7 +1,5 @@
 """A TCP proxy with the bandwidth and latency of a link between data centers."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Makes services with volumes and bind mounts, and clusters in virtual time that run them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

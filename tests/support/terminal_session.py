@@ -1,7 +1,5 @@
 """Runs a program in a terminal: tests type keys and wait for its output."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import pty

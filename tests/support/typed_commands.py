@@ -4,8 +4,6 @@
 that a command which is new in a document is typed by a test, or named here with the reason.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from pathlib import Path
@@ -51,7 +49,7 @@ _SYSTEMD = "a host of the lab has no systemd"
 NOT_TYPED: Final = {
     "scripts/demo": "brings up three hosts of its own beside those of the tests",
     "scripts/check": "runs the tests",
-    "python3 -m venv /opt/stackyard && sudo /opt/stackyard/bin/pip install .": _INSTALLS,
+    "python3.15 -m venv /opt/stackyard && sudo /opt/stackyard/bin/pip install .": _INSTALLS,
     "/opt/stackyard/bin/stackd install": _SERVICES,
     "stackd install --log-level debug": _SERVICES,
     "stackd uninstall": _SERVICES,

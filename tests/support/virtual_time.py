@@ -3,19 +3,14 @@
 It supports timers, tasks and sockets. What is meant for a thread runs at once instead.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import selectors
 from collections.abc import Callable, Coroutine
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 from cluster.model.units import SECOND_NS, Timestamp
 from tests.support.manual_clock import START
-
-T = TypeVar("T")
-P = ParamSpec("P")
 
 
 class VirtualLoop(asyncio.SelectorEventLoop):
@@ -56,13 +51,13 @@ class VirtualClock:
         return asyncio.get_running_loop().time()
 
 
-def run_virtual(main: Coroutine[Any, Any, T]) -> T:
+def run_virtual[T](main: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine in virtual time; raise if it would wait forever."""
     with asyncio.Runner(loop_factory=VirtualLoop) as runner:
         return runner.run(main)
 
 
-def in_virtual_time(test: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, T]:
+def in_virtual_time[**P, T](test: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, T]:
     """Decorate an asynchronous test to run in virtual time."""
 
     @functools.wraps(test)

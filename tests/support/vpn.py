@@ -4,8 +4,6 @@ Each host has a tun device with an MTU of 1280 and a single address of 100.64.0.
 the others are in a table of their own, and the default route stays on the host's usual link.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator, Sequence
 

@@ -149,7 +149,7 @@ def runner_with(directory: Path, **pythons: str) -> dict[str, str]:
     return {"PATH": str(programs)}
 
 
-OLD = "sys.version_info = (3, 10, 12)"
+OLD = "sys.version_info = (3, 14, 8)"
 WITHOUT_VENV = "sys.modules['ensurepip'] = None"
 
 
@@ -162,15 +162,15 @@ def test_a_runner_without_a_usable_python_is_told_what_to_install(
     variables = runner_with(tmp_path, **pythons)
     done = run_action(copy, copy, {"token": "stk_a_b"}, variables=variables)
     assert done.code == 2
-    assert "apt-get install -y python3-venv" in done.log
+    assert "uv python install 3.15" in done.log
 
 
 def test_a_newer_python_beside_an_old_default_is_found(tmp_path: Path) -> None:
-    variables = runner_with(tmp_path, **{"python3": OLD, "python3.12": "pass"})
+    variables = runner_with(tmp_path, **{"python3": OLD, "python3.15": "pass"})
     found = subprocess.check_output(
         [ROOT / "packaging/ci/find-python.sh"], env=variables, text=True
     )
-    assert found == f"{tmp_path}/bin/python3.12\n"
+    assert found == f"{tmp_path}/bin/python3.15\n"
 
 
 @pytest.mark.parametrize("has_venv", [True, False])

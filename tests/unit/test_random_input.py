@@ -1,7 +1,5 @@
 """Some random inputs for each target of `scripts/fuzz`, which tries them for minutes."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.random_input import TARGETS, run

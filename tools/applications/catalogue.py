@@ -5,8 +5,6 @@ in `APPLICATIONS`. The first stores a word, and may be repeated. The second retu
 all stored words. Images come from scripts/build-test-image.
 """
 
-from __future__ import annotations
-
 import base64
 import struct
 import time

@@ -1,7 +1,5 @@
 """One application under Docker Compose or on the cluster, used with the same commands on both."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

@@ -4,8 +4,6 @@ Before each event every application stores a word, and afterwards its client mus
 Compose runs on the engine of h1, beside the cluster. Only the cluster goes on to moves and restores.
 """
 
-from __future__ import annotations
-
 import itertools
 import time
 from collections.abc import Callable, Iterator, Sequence

@@ -38,9 +38,9 @@ def check_sentinel(project: Project) -> None:
 
     words = _words(project, "primary")
     assert words == {"first", "second", "third"}, f"the last server has only {words}"
-    for sentinel in _SENTINELS:
-        replicas = [replica["name"] for replica in _ask(project, sentinel, "replicas")]
-        assert len(replicas) == 1, f"{sentinel} lists these replicas, and not one: {replicas}"
+    for watcher in _SENTINELS:
+        replicas = [replica["name"] for replica in _ask(project, watcher, "replicas")]
+        assert len(replicas) == 1, f"{watcher} lists these replicas, and not one: {replicas}"
 
 
 def _wait_for_write(project: Project, word: str) -> None:
@@ -49,33 +49,33 @@ def _wait_for_write(project: Project, word: str) -> None:
 
 def _write(project: Project, word: str) -> str:
     """Store a word on the server that a sentinel names. A refusal raises `LabError`."""
-    sentinel = _SENTINELS[0]
-    address = _ask(project, sentinel, "master")["ip"]
-    return _redis(project, sentinel, "-h", address, "sadd", "words", word)
+    watcher = _SENTINELS[0]
+    address = _ask(project, watcher, "master")["ip"]
+    return _redis(project, watcher, "-h", address, "sadd", "words", word)
 
 
 def _wait_for_replica(project: Project, service: str, word: str) -> None:
     """Wait until a server has the word, and each sentinel is ready for a failover."""
 
-    def is_ready(sentinel: str) -> bool:
-        others = int(_ask(project, sentinel, "master")["num-other-sentinels"])
+    def is_ready(watcher: str) -> bool:
+        others = int(_ask(project, watcher, "master")["num-other-sentinels"])
         has_candidate = any(
             replica["flags"] == "slave" and replica["master-link-status"] == "ok"
-            for replica in _ask(project, sentinel, "replicas")
+            for replica in _ask(project, watcher, "replicas")
         )
         return has_candidate and others == len(_SENTINELS) - 1
 
     wait_for(f"{service} to replicate", lambda: word in _words(project, service), pause_s=PAUSE_S)
-    for sentinel in _SENTINELS:
-        wait_for(f"{sentinel} to know {service}", partial(is_ready, sentinel), pause_s=PAUSE_S)
+    for watcher in _SENTINELS:
+        wait_for(f"{watcher} to know {service}", partial(is_ready, watcher), pause_s=PAUSE_S)
 
 
 def _words(project: Project, service: str) -> set[str]:
     return set(_redis(project, service, "smembers", "words").split())
 
 
-def _ask(project: Project, sentinel: str, subject: str) -> Any:
-    answer = _redis(project, sentinel, "-p", "26379", "--json", "sentinel", subject, "shop")
+def _ask(project: Project, watcher: str, subject: str) -> Any:
+    answer = _redis(project, watcher, "-p", "26379", "--json", "sentinel", subject, "shop")
     return json.loads(answer)
 
 

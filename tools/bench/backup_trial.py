@@ -4,8 +4,6 @@ The manager takes no tasks and runs the clients. One worker has the volume, and 
 backups. This module matches text of restic, and the line in which stackd logs a pause.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 import shutil

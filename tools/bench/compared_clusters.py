@@ -1,7 +1,5 @@
 """Forms a cluster of Stackyard or a Docker Swarm on the hosts of a lab, for benchmarks of both."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Callable, Iterator

@@ -6,8 +6,6 @@ All below the API is as in stackd: an encrypted log on disk, and gRPC with mutua
 Usage: consensus_member.py SETTINGS.json
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import sys

@@ -1,7 +1,5 @@
 """etcd, which benchmarks measure beside Stackyard: the program, and a group on a lab's hosts."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import shutil

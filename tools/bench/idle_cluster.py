@@ -10,8 +10,6 @@ FIRST numbers the agents of several such processes.  Each prints one line when i
 DIRECTORY/api.sock.  IDLE_LOG_LEVEL=warning shows why sessions end.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc
@@ -21,7 +19,6 @@ import sys
 from collections.abc import AsyncIterator, Mapping
 from contextlib import AsyncExitStack
 from pathlib import Path
-from typing import TypeVar
 
 from cluster.agent.node_networks import NodeNetworks
 from cluster.agent.query_responder import QueryResponder
@@ -40,7 +37,6 @@ from cluster.api.serving.server import ApiServer
 from cluster.ca.credentials import NodeCredentials
 from cluster.ca.node_lock import NodeLock
 from cluster.daemon.feature_list import FEATURES
-from cluster.daemon.interpreter.old_python import fix_timeouts
 from cluster.daemon.interpreter.process_settings import raise_file_limit
 from cluster.daemon.membership.addresses import NodeAddresses
 from cluster.daemon.membership.cluster_init import join_cluster
@@ -76,8 +72,6 @@ from tools.bench.idle_executor import IdleExecutor
 from tools.support.fake_networks import FakeNetworkProcess, nothing_to_remove
 from tools.support.local_states import local_state
 from tools.support.new_cluster import new_cluster
-
-T = TypeVar("T")
 
 HOST = "127.0.0.1"
 JOINING_AT_ONCE = 8
@@ -115,10 +109,10 @@ class LoneManager:
     def replica(self) -> ClusterStore:
         return self._role.store
 
-    def part(self, kind: type[T]) -> T:
+    def part[T](self, kind: type[T]) -> T:
         return self._role.features.part(kind)
 
-    def leading_part(self, kind: type[T]) -> T:
+    def leading_part[T](self, kind: type[T]) -> T:
         return self.part(kind)
 
     async def wait_news(self) -> None:
@@ -331,7 +325,6 @@ def main() -> None:
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     configure_logging(os.environ.get("IDLE_LOG_LEVEL", "error"))
     raise_file_limit()
-    fix_timeouts()
     match sys.argv[1:]:
         case ["manager", directory, port]:
             asyncio.run(manage(Path(directory), int(port)))

@@ -3,8 +3,6 @@
 For measuring the control plane alone, and for as many nodes as a machine has memory for.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Callable
 
@@ -58,7 +56,7 @@ class IdleExecutor:
 
     async def log(
         self, task: Task, options: LogOptions, is_wanted: Callable[[], bool]
-    ) -> AsyncGenerator[list[LogLine], None]:
+    ) -> AsyncGenerator[list[LogLine]]:
         del is_wanted
         del task
         if options.is_followed:

@@ -1,7 +1,5 @@
 """Starts the processes of `tools.bench.idle_cluster`, and measures the manager's."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import http.server

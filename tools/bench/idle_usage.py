@@ -1,7 +1,5 @@
 """Usage of the tasks and hosts of a simulated cluster: smooth curves that differ by ID."""
 
-from __future__ import annotations
-
 import math
 import time
 import zlib

@@ -5,8 +5,6 @@ engine without containers. Managers and nodes each have half of the machine's co
 threads would otherwise leave a manager a few percent of one.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

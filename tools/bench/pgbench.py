@@ -3,8 +3,6 @@
 `backup_trial` backs such a database up. This module matches text of psql and PostgreSQL.
 """
 
-from __future__ import annotations
-
 import contextlib
 import mmap
 import os

@@ -1,7 +1,5 @@
 """The rows that a benchmark gives to the table in docs/reference/performance.md."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import os

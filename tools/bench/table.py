@@ -1,7 +1,5 @@
 """The table in docs/reference/performance.md: the commands that fill it, and how their rows replace old ones."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from tools.bench.rows import Row

@@ -3,8 +3,6 @@
 The static checks run one after the other while the tests do: together they keep two cores busy.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

@@ -7,8 +7,6 @@ time. `cpu_seconds.txt` has the cost of each file.
 The part `slow` needs no engine. It has the tests that `scripts/check` leaves out to stay short.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from tools.lab.host import ROOT

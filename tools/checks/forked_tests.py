@@ -6,8 +6,6 @@ imports them for itself, which was a fifth of the CPU time of all tests that nee
 The processes take numbers of shares from a pipe, so that none idles while others have work.
 """
 
-from __future__ import annotations
-
 import gc
 import itertools
 import json

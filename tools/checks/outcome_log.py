@@ -5,8 +5,6 @@ one for each of its phases that counts. So the results of a run that was killed 
 test that was running. `read_outcomes` reads such a file.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterator, Sequence

@@ -3,8 +3,6 @@
 Each failure counts, unless the test is in `unstable_tests` and passes its second try.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 import pytest

@@ -5,8 +5,6 @@ fails the run. Only those in `unstable_tests.py` run once more, at the end, when
 `scripts/test quick` runs a selection that touches every feature in about ten minutes.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import dataclasses

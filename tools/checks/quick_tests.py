@@ -5,8 +5,6 @@ time, which `.lab/results/` shows for each test after a run. A test runs in the 
 (see `engine_parts.py`), so it has the same engines as in the full run.
 """
 
-from __future__ import annotations
-
 import dataclasses
 
 from tools.checks.engine_parts import PARTS, Part, files_of

@@ -4,8 +4,6 @@ Each round draws a seed and runs every test that has the mark `random` (see `tes
 search goes on after a failure, and ends with a command for each failure that repeats it.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -4,8 +4,6 @@ It looks where the programs that the tests run write by default. The rest of the
 compared, as other programs write there during a run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 

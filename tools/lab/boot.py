@@ -1,7 +1,5 @@
 """Starts a host of a lab: namespaces, /run, /sys, /etc and process 1."""
 
-from __future__ import annotations
-
 import shlex
 import time
 from collections.abc import Iterable

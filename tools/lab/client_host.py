@@ -1,7 +1,5 @@
 """A client machine in the network of a lab: a network namespace that is not a node."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ mapped file. Monotonic time and the times of files are real. libfaketime does no
 monotonic time it makes `time.sleep` fail.
 """
 
-from __future__ import annotations
-
 import struct
 from pathlib import Path
 

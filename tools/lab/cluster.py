@@ -1,7 +1,5 @@
 """A cluster on a lab's hosts, used through its commands, its API and its engines."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json
@@ -13,7 +11,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar
 from urllib.parse import quote
 
 from cluster.model.networks.encryption import encrypts_all
@@ -43,7 +41,6 @@ MANAGER = 1
 WORKERS = (2, 3)
 HOSTS = (MANAGER, *WORKERS)
 
-Found = TypeVar("Found")
 
 _ASK = """
 import sys, urllib.request as u
@@ -78,7 +75,7 @@ class Task:
     exit_code: int
 
 
-def wait_for(
+def wait_for[Found](
     what: str, look: Callable[[], Found], *, limit_s: float = LIMIT_S, pause_s: float = PAUSE_S
 ) -> Found:
     """Look until the answer is true, and return it.

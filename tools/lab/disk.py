@@ -4,8 +4,6 @@ The disk is a sparse file in the host's directory. The host mounts it when it bo
 its own mount namespace: the mount and its loop device end with the host, however that ends.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

@@ -4,8 +4,6 @@ The rate is a token bucket of the kernel. Not every kernel can delay packets, so
 switch's namespace does: it takes the frames out of a cable and puts them into the switch later.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import fcntl

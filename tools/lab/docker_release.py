@@ -5,8 +5,6 @@ A release is written as its number, "28" or "20.10", or "machine" for whatever i
 stops offering when the next one arrives. `scripts/fetch-test-tools` fetches what is not installed.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import re

@@ -1,7 +1,5 @@
 """Sends requests to a Docker API on a unix socket, and loads images without a registry."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

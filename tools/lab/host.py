@@ -1,7 +1,5 @@
 """A host of the lab in the kernel: its names, control groups and processes."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os
@@ -230,7 +228,7 @@ def running(host: Host, what: str) -> int | None:
     """Process ID of a host's "init", "engine" or "stackd", if it runs."""
     try:
         pid, started = host.pid_file(what).read_text().split()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return int(pid) if start_time(int(pid)) == started else None
 

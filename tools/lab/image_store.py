@@ -5,8 +5,6 @@ hosts. `scripts/test` has one engine of each release load the images, and keeps 
 hosts get hard links to that.
 """
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from pathlib import Path

@@ -10,8 +10,6 @@ All of a host's processes are members of one control group. It names them exactl
 them and whatever crashed since; that is how a host is found again, measured and taken down.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import http.client

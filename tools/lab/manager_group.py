@@ -1,7 +1,5 @@
 """A cluster of three managers and two workers on a lab's hosts, for tests with faults."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import itertools

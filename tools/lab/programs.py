@@ -1,7 +1,5 @@
 """Finds the third-party programs that `scripts/fetch-test-tools` has installed."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

@@ -4,8 +4,6 @@
 belongs to the machine's network.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -6,8 +6,6 @@ time of a start and half of that of an exec. This one names the calls that it re
 the others that Docker refuses also need a capability that containers lack.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

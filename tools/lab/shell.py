@@ -6,8 +6,6 @@ all hosts and has no other link. It sees the machine's files, except for /run: t
 belong to the machine's Docker Engine and name resolver, which do have a route out.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final

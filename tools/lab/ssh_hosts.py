@@ -8,8 +8,6 @@ instead, which has no Python either. A laptop on the same switch logs in to h1, 
 A host that reboots starts again by itself, and each start has a boot ID of its own.
 """
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import json

@@ -1,7 +1,5 @@
 """The network of a lab: a switch with a link to each host, and no uplink."""
 
-from __future__ import annotations
-
 import hashlib
 import ipaddress
 

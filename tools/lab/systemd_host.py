@@ -4,8 +4,6 @@ It has namespaces and control groups of its own, and sees this machine's files b
 takes its changes. The lab's hosts have no systemd, as most tests need none.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shlex

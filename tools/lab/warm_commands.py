@@ -6,8 +6,6 @@ starts: the tests of typed commands and documents run the installed program, as 
 is given an environment of its own.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import importlib

@@ -4,8 +4,6 @@ Each daemon is forked, so that it has memory, connections and a process ID of it
 `main` that its command runs. Tests of the start itself use the commands.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import gc

@@ -1,6 +1,7 @@
 """The steps that run the unit tests of volumes and backups on the server's kernel.
 
-The tests run on Debian's Python, with the locked libraries. `real_files` selects them.
+The tests run on the Python of `scripts/fetch-python`, with the locked libraries.
+`real_files` selects them.
 """
 
 import importlib.metadata
@@ -10,19 +11,19 @@ import tempfile
 from pathlib import Path
 from typing import Final
 
+from stack.hosts.building.target import PYTHON, SITE_PACKAGES
 from tools.lab.host import ROOT, run
 from tools.lab.real_server import PATIENCE_S
 from tools.lab.server_disk import Extras
 from tools.server.site import Site, expect
 
-_PYTHON: Final = "3.13"
 _TEST_TOOLS: Final = ("pytest", "pytest-asyncio", "pytest-timeout", "hypothesis", "dnslib")
 _PROGRAMS: Final = ("git", "rsync", "xfsprogs")
 _SOURCES: Final = ("cluster", "stack", "tests", "tools", "pyproject.toml")
 # Debian 13 keeps /tmp in memory, but volumes are on a disk.
 _PYTEST: Final = (
-    "cd /checkout; TMPDIR=/var/tmp python3 -m pytest -p tools.server.real_files -m 'not slow'"
-    f" --timeout {PATIENCE_S} -rfEs --tb short --durations 5"
+    "cd /checkout; TMPDIR=/var/tmp /opt/python/bin/python3 -m pytest"
+    f" -p tools.server.real_files -m 'not slow' --timeout {PATIENCE_S} -rfEs --tb short --durations 5"
     " tests/unit/cluster/features/volumes tests/unit/cluster/features/backups"
 )
 
@@ -33,7 +34,8 @@ def boot_with_tests(site: Site) -> None:
         files = Path(directory)
         (files / "checkout").mkdir()
         run("cp", "-r", *(str(ROOT / name) for name in _SOURCES), str(files / "checkout"))
-        _install_libraries(files / f"usr/local/lib/python{_PYTHON}/dist-packages")
+        run(str(ROOT / "scripts/fetch-python"), str(files / "opt/python"))
+        _install_libraries(files / "opt" / SITE_PACKAGES)
         compiling = f"{_PYTEST} --collect-only -qq"
         site.server.create(Extras(packages=_PROGRAMS, files=files, script=compiling))
     site.server.boot()
@@ -48,6 +50,6 @@ def unit_tests(site: Site) -> None:
 
 def _install_libraries(target: Path) -> None:
     pip = (sys.executable, "-m", "pip", "install", "--quiet", "--no-compile", f"--target={target}")
-    wheels = (f"--python-version={_PYTHON}", "--only-binary=:all:")
+    wheels = (f"--python-version={PYTHON}", "--only-binary=:all:")
     run(*pip, *wheels, "--no-deps", f"--requirement={ROOT}/requirements.lock")
     run(*pip, *wheels, *(f"{name}=={importlib.metadata.version(name)}" for name in _TEST_TOOLS))

@@ -3,8 +3,6 @@
 The manager takes no tasks, so one worker has the data and the other the backups.
 """
 
-from __future__ import annotations
-
 import random
 import sys
 import time

@@ -5,8 +5,6 @@ Afterwards the other node must have a consistent backup of both volumes, with th
 and backups must go on.
 """
 
-from __future__ import annotations
-
 import argparse
 import random
 import sys

@@ -4,8 +4,6 @@ The faults of a schedule, and what the clients do, come from its seed; how they 
 machine, so a seed repeats a schedule and not a history.
 """
 
-from __future__ import annotations
-
 import http.client
 import math
 import random
@@ -140,7 +138,7 @@ class Schedule:
         called = self._now()
         try:
             found = call(self._socket(host), "GET", f"/configs/{key}", timeout_s=ASK_S)
-        except (LabError, OSError, http.client.HTTPException):
+        except LabError, OSError, http.client.HTTPException:
             return None
         value = (found["Spec"].get("Labels") or {}).get(LABEL)
         self._add(Operation(key, called, self._now(), value, client=f"{client}@h{host}"))
@@ -161,7 +159,7 @@ class Schedule:
         except LabError as error:
             refused = OUT_OF_SEQUENCE in str(error)
             done("refused" if refused else "unknown", self._now() if refused else math.inf)
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             done("unknown", math.inf)
         else:
             done("done", self._now())

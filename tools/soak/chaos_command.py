@@ -1,7 +1,5 @@
 """The command `scripts/chaos`: random faults on real hosts, and a check of clients' histories."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 import tempfile

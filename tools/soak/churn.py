@@ -5,8 +5,6 @@ still find other tasks by a name than exactly those that run and are to run; and
 of them run as wanted. Steps come from a seed; how they meet is up to the machine.
 """
 
-from __future__ import annotations
-
 import json
 import random
 import subprocess

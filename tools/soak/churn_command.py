@@ -1,7 +1,5 @@
 """The command `scripts/churn`: checks names while a cluster changes all the time."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 import tempfile

@@ -5,8 +5,6 @@ managers. It prints a line for each kind. A kind fails if a request gets another
 expected ones, since a request that is refused early would cost nothing.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import http.client

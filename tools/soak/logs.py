@@ -3,8 +3,6 @@
 The end-to-end tests run the same two scenarios with smaller numbers.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

@@ -1,7 +1,5 @@
 """The command `scripts/soak memory`: sends all that a deploy token may to a small manager."""
 
-from __future__ import annotations
-
 import argparse
 import http.client
 import re

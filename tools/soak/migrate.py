@@ -7,8 +7,6 @@ every line of the files that it mounts, including those that it wrote in the clu
 the same with the real programs of `scripts/soak applications`, whose clients write and read.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import shlex
@@ -124,7 +122,7 @@ def _all_pass(servers: Servers, engine: str, moves: Mapping[str, Callable[[], No
 def _passes(servers: Servers, name: str, move: Callable[[], None]) -> bool:
     try:
         move()
-    except (AssertionError, LabError):
+    except AssertionError, LabError:
         print(f"---- {name}\n{traceback.format_exc(limit=-2)}", flush=True)
         servers.stack("rm", name, code=None)
         return False

@@ -1,7 +1,7 @@
 """Try the packages that scripts/package has built, on what this machine can make of other systems.
 
     same-bytes   builds the last commit twice, in other directories and surroundings, and compares
-    pip          installs the wheel on Python 3.11 to 3.14 from wheels only; needs micromamba
+    pip          installs the wheel on Python 3.15 from wheels only; needs micromamba
     bullseye, bookworm, trixie, forky, sid
                  installs the .deb on that release of Debian, which has no Python, and deploys a stack
                  on that release's Docker Engine; needs root and systemd
@@ -9,8 +9,6 @@
 
 Without a name, all but bookworm and sid are tried.
 """
-
-from __future__ import annotations
 
 import argparse
 import platform
@@ -28,7 +26,7 @@ from tools.support.packages import WHOLE_PACKAGE
 
 DEBIAN = "http://deb.debian.org/debian"
 DEBIAN_NAMES = {"x86_64": "amd64", "aarch64": "arm64"}
-PYTHONS = ("3.11", "3.12", "3.13", "3.14")
+PYTHONS = ("3.15",)
 EXAMPLE = ROOT / "compose_examples/hello/docker-compose.yml"
 
 STACK = """

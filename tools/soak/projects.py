@@ -1,7 +1,5 @@
 """Deploys all projects of tools/workloads/compose_projects.txt, from each machine and on each engine."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from contextlib import AbstractContextManager

@@ -1,7 +1,5 @@
 """`scripts/soak proxy`: requests through the reverse proxy while the cluster changes."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import subprocess

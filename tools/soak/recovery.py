@@ -5,8 +5,6 @@ their backups on the other. In each round their host loses its power at a random
 its data back, and joins as a new node. The short form is an end-to-end test.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import random

@@ -6,8 +6,6 @@ election takes place, a manager ends or a write of the administrator fails. It a
 managers' longest stalls.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import http.client

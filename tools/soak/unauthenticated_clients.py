@@ -4,8 +4,6 @@
 ends with its standard input, and then prints how many connections were open on average.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ssl

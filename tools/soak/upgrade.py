@@ -8,8 +8,6 @@ the database. All the while, a laptop requests both domains over HTTPS through e
 rows over one connection. Needs root.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import shlex

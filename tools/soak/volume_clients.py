@@ -3,8 +3,6 @@
 The servers other than PostgreSQL are in `volume_programs`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

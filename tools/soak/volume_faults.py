@@ -5,8 +5,6 @@ and all services take writes. Then the data is compared with what was acknowledg
 that ended needs a reason: the power, engine or full disk of its own host, or its own move.
 """
 
-from __future__ import annotations
-
 import contextlib
 import random
 import signal

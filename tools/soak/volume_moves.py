@@ -5,8 +5,6 @@ never have been a new, empty database. The short form is an end-to-end test, the
 `scripts/soak volumes`.
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 import subprocess

@@ -1,7 +1,5 @@
 """Records when and where the containers of the soak test of volumes ran, as their engines tell it."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import itertools

@@ -1,7 +1,5 @@
 """The command `scripts/soak volumes`: faults for services with volumes, and a search for their data."""
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import sys

@@ -5,8 +5,6 @@ on all nodes and as a cron job, beside PostgreSQL with backups. Every few releas
 daemons and of the pipeline jump forward. The end-to-end tests run this with fewer releases.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import json

@@ -4,8 +4,6 @@ A page that is opened here records what must not happen: errors in the console, 
 violations of the content security policy, and requests to anywhere else than its own server.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import platform

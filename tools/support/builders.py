@@ -1,7 +1,5 @@
 """Makes stored objects, with defaults for what a test does not set."""
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Mapping, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """A certificate authority for tests of TLS, and certificates in the files of Docker's client."""
 
-from __future__ import annotations
-
 import datetime
 import ipaddress
 from pathlib import Path

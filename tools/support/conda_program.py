@@ -10,8 +10,6 @@ import tempfile
 import zipfile
 from pathlib import Path
 
-import zstandard
-
 from stack.hosts.building.conda_downloads import CHANNELS, download
 from stack.hosts.building.errors import BuildError
 
@@ -25,7 +23,7 @@ def fetch_program(package: str, digest: str, program: Path) -> None:
     with tempfile.TemporaryDirectory() as cache:
         content = download(f"{CHANNELS}/conda-forge/{package}.conda", digest, Path(cache))
     with zipfile.ZipFile(io.BytesIO(content)) as outer:
-        files = zstandard.open(outer.open(f"pkg-{Path(package).name}.tar.zst")).read()
+        files = outer.read(f"pkg-{Path(package).name}.tar.zst")
     with tarfile.open(fileobj=io.BytesIO(files)) as inner:
         member = inner.extractfile(f"bin/{program.name}")
         assert member is not None

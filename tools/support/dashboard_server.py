@@ -1,7 +1,5 @@
 """Serves the dashboard of a manager to a browser with `stack dashboard`."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """A network process in memory, and an agent's networks without one."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """Finds an unused port."""
 
-from __future__ import annotations
-
 import errno
 import random
 import socket

@@ -1,7 +1,5 @@
 """Certificates of small clusters, made once for each test run, as keys are slow to make."""
 
-from __future__ import annotations
-
 import functools
 
 from cluster.ca.authority import Authority, new_key_and_request, new_root_ca

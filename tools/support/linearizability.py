@@ -8,8 +8,6 @@ with the same state twice. Keys are independent, so each has a history of its ow
 The object is a register with read and compare-and-set. Each written value must be unique.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import math
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """The saved state of an agent in a directory, encrypted as on a node."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from cluster.agent.local_state import LocalState

@@ -1,7 +1,5 @@
 """Initializes a cluster on this machine without running a node."""
 
-from __future__ import annotations
-
 from cluster.api.local_node import InitRequest
 from cluster.ca.credentials import NodeCredentials
 from cluster.daemon.membership.addresses import NodeAddresses

@@ -1,7 +1,5 @@
 """Builds the packages of a release for tests, once for each state of the source."""
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import platform

@@ -4,8 +4,6 @@ By default they try a tenth of their cases, and the same ones in each run. `scri
 asks for all of them, and `scripts/check --search` for other seeds.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 from collections.abc import Iterable

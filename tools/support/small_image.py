@@ -1,7 +1,5 @@
 """A small image for tests that copy images, as a large one takes seconds of CPU time."""
 
-from __future__ import annotations
-
 import io
 import json
 import os

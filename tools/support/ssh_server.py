@@ -1,7 +1,5 @@
 """An OpenSSH server that accepts one key, and a client's settings for it."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -114,7 +114,7 @@ def _passes_check(address: str) -> bool:
         with closing(http.client.HTTPConnection(address, timeout=CHECK_S)) as connection:
             connection.request("GET", CHECK_PATH)
             return connection.getresponse().status == HTTPStatus.OK
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return False
 
 

@@ -1,7 +1,5 @@
 """A project's directory on one of the `deploying_machines`, in which a test types commands."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

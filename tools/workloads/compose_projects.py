@@ -24,8 +24,6 @@ and must fail and create nothing because of one with `refused here`. The steps a
 Docker Compose passes the same checks: see `scripts/soak projects --help`.
 """
 
-from __future__ import annotations
-
 import re
 import subprocess
 import traceback

@@ -5,8 +5,6 @@ projects, and the laptop has neither an engine nor a project's files. The tests,
 the soak test of `stack migrate` share this module.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 import shutil

@@ -3,8 +3,6 @@
 Tests write the views that a manager would send.
 """
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import time

@@ -4,8 +4,6 @@ The hosts of a lab see the files of the real machine. So a `Machine` has a direc
 that is covered on all hosts but its own. It runs the installed `stack` in the project's directory.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """A TCP connection to a probe that is kept open."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 from collections.abc import Iterator, Sequence

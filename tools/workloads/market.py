@@ -5,8 +5,6 @@ SQLite's log, and have a path with a login. Two projects declare their common ne
 and nginx also reads a volume of the stall.
 """
 
-from __future__ import annotations
-
 import json
 
 import yaml

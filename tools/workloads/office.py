@@ -4,8 +4,6 @@ The tests of `stack migrate --to-compose` deploy it from the laptop. Its image i
 is its database, so that all has to travel to h1.
 """
 
-from __future__ import annotations
-
 import shlex
 
 from stack.features.proxy.rules import IMAGE as CADDY

@@ -23,7 +23,7 @@ def is_acknowledged(address: str, port: int, number: int) -> bool:
             connection.sock.settimeout(ANSWER_LIMIT_S)
             connection.request("POST", f"/orders/{number}")
             return connection.getresponse().status == HTTPStatus.CREATED
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return False
 
 

@@ -1,7 +1,5 @@
 """Services whose tasks respond over TCP and UDP with their name and the client's address."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import sys

@@ -4,8 +4,6 @@ The authority is Pebble, Let's Encrypt's ACME server for tests, on the first hos
 an /etc of its own.
 """
 
-from __future__ import annotations
-
 import gzip
 import io
 import json

@@ -1,7 +1,5 @@
 """PostgreSQL and Redis as services of a `Checkout`, in images that start like the official ones."""
 
-from __future__ import annotations
-
 import shlex
 from typing import Any
 

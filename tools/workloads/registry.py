@@ -1,7 +1,5 @@
 """A private registry on a host of the lab."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import secrets

@@ -5,8 +5,6 @@ Both answer `POST /orders/NUMBER` after they have written the number to each kin
 the Django application in tools/workloads/django_shop. The kiosk is a shell script that starts at once.
 """
 
-from __future__ import annotations
-
 import itertools
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """A service that keeps notes in a mounted SQLite file, and never closes it, in the image of tests."""
 
-from __future__ import annotations
-
 from tools.lab.cluster import idle, wait_for
 from tools.lab.host import ROOT
 from tools.workloads.checkouts import Checkout, Json

@@ -1,7 +1,5 @@
 """Serves the API of a lab's manager on TCP, for clients with a token or a certificate."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager

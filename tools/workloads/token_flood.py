@@ -5,8 +5,6 @@ test runs a short part of it. It has one token and one address, both of a manage
 itself has started.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib
@@ -19,7 +17,7 @@ import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from stack.engine_api.well_known import NAMESPACE_LABEL
 
@@ -29,8 +27,6 @@ MIB: Final = 1 << 20
 HELD_BYTES: Final = 15 * MIB
 STEP_S: Final = 25.0
 PARALLEL: Final = 16
-
-T = TypeVar("T")
 
 
 class Flood:
@@ -350,7 +346,7 @@ class Flood:
                     sending.cancel()
                 finally:
                     writer.transport.abort()
-        except (OSError, asyncio.IncompleteReadError, TimeoutError, ValueError):
+        except OSError, asyncio.IncompleteReadError, TimeoutError, ValueError:
             pass
         self._count(status, content)
         return status, content
@@ -384,7 +380,7 @@ class Flood:
                             content = await reader.read(3000)
                 finally:
                     writer.transport.abort()
-            except (OSError, ValueError, IndexError):
+            except OSError, ValueError, IndexError:
                 pass
             self._count(status, content.partition(b"\r\n\r\n")[2])
 

@@ -4,8 +4,6 @@ Traefik gets its certificates from Pebble, which runs on the laptop and which th
 An author publishes posts with uploads, and remembers those that WordPress has acknowledged.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import itertools

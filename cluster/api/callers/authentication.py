@@ -204,7 +204,7 @@ def _common_name(transport: Any) -> str:
 def _user_name(uid: int) -> str:
     try:
         return pwd.getpwuid(uid).pw_name
-    except (KeyError, OverflowError):
+    except KeyError, OverflowError:
         return str(uid)
 
 

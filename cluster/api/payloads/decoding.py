@@ -11,7 +11,7 @@ import functools
 import types
 import typing
 from collections.abc import Callable, Hashable, Mapping
-from typing import Any, Literal, TypeVar, Union, cast
+from typing import Any, Literal, Union, cast
 
 import msgspec
 
@@ -19,11 +19,10 @@ from cluster.errors import InvalidArgument
 from cluster.model.abort_flag import abort_if_asked
 from cluster.rules.value_checks import check_values, readable
 
-T = TypeVar("T")
 _Fold = Callable[[Any], Any]
 
 
-def decode_body(body: bytes, kind: type[T]) -> T:
+def decode_body[T](body: bytes, kind: type[T]) -> T:
     """Return the value in a request's body.
 
     Raises:
@@ -50,11 +49,11 @@ def members_in(body: bytes) -> dict[str, Any]:
     """Return the members of a body for the engine; none if it is invalid, which the engine says."""
     try:
         return msgspec.json.decode(body, type=dict[str, Any])
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return {}
 
 
-def convert_tree(tree: Any, kind: type[T]) -> T:
+def convert_tree[T](tree: Any, kind: type[T]) -> T:
     """Return plain values as a structure.
 
     Raises:

@@ -1,7 +1,5 @@
 """Decodes requests to create a network; invalid members raise `InvalidArgument`."""
 
-from __future__ import annotations
-
 import msgspec
 
 from cluster.api.payloads.decoding import convert_tree

@@ -3,7 +3,7 @@
 Invalid members raise `InvalidArgument`.
 """
 
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -13,8 +13,6 @@ from cluster.engine.api_version import ApiVersion
 from cluster.errors import InvalidArgument
 
 _TEMPLATING_SINCE = ApiVersion(1, 37)
-
-S = TypeVar("S", bound=FileSpec)
 
 
 def check_templating(spec: FileSpec, version: ApiVersion) -> None:
@@ -30,7 +28,7 @@ def check_templating(spec: FileSpec, version: ApiVersion) -> None:
         )
 
 
-def file_spec_of(tree: Any, kind: type[S]) -> S:
+def file_spec_of[S: FileSpec](tree: Any, kind: type[S]) -> S:
     """Return the spec of a secret or config from plain values."""
     spec = convert_tree(tree, kind)
     return spec if spec.labels else msgspec.structs.replace(spec, labels=None)

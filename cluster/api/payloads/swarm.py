@@ -2,7 +2,7 @@
 
 import base64
 from collections.abc import Mapping
-from typing import Any, TypeVar, cast, get_args
+from typing import Any, cast, get_args
 
 import msgspec
 from msgspec.structs import replace
@@ -37,8 +37,6 @@ _PATH_PORT_SINCE = ApiVersion(1, 40)
 
 _ROLES = get_args(Role)
 _AVAILABILITIES = get_args(Availability)
-
-T = TypeVar("T")
 
 
 class _MemberBody(SpecStruct, frozen=True, kw_only=True, gc=False):
@@ -183,7 +181,7 @@ def _availability(text: str) -> Availability:
     return cast("Availability", text)
 
 
-def _request(given: _MemberBody, kind: type[T]) -> T:
+def _request[T](given: _MemberBody, kind: type[T]) -> T:
     """Return a body as the request whose members have the same names."""
     availability = _availability(given.availability or "active")
     given = replace(given, availability=availability)

@@ -137,7 +137,7 @@ def _decoded(body: bytes) -> Json | None:
     try:
         msgspec.json.decode(body, type=_CheckedMembers)
         return msgspec.json.decode(body, type=Json)
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return None
 
 

@@ -216,7 +216,7 @@ async def _find(api: RequestContext, state: ClusterState, text: str) -> FoundCon
         return None
     try:
         found = find_container(state, text)
-    except (NotFound, InvalidArgument):
+    except NotFound, InvalidArgument:
         if await _id_on_local_engine(api, text):
             return None
         raise

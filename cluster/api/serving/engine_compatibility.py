@@ -88,7 +88,7 @@ def body_for(engine: ApiVersion, path: str, body: bytes) -> bytes:
     """
     try:
         tree = msgspec.json.decode(body, type=Json)
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return body  # the engine reports what is wrong with it
     if path == "/networks/create":
         if engine >= _NAMES_ARE_CHECKED:

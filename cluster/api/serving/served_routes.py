@@ -5,9 +5,9 @@ them, and a worker seldom gets a request for one.
 """
 
 from collections.abc import Callable, Iterable
+from functools import cached_property
 
 from cluster.api.routing import Match, Route, RouteTable
-from cluster.runtime.lazy_property import lazy_property
 
 
 class ServedRoutes(RouteTable):
@@ -25,7 +25,7 @@ class ServedRoutes(RouteTable):
             return self._of_features.find(method, path)
         return match
 
-    @lazy_property
+    @cached_property
     def _of_features(self) -> RouteTable:
         table = RouteTable(self._load_features())
         for route in table.routes:

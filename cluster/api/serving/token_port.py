@@ -43,7 +43,7 @@ def _current_key(api: RequestContext) -> RemoteKey | None:
         if api.node.info().expiry:  # the port then only says why no token can be checked
             return remote_key(api.node.manager().last_known_state())
         return remote_key(api.state)
-    except (NotManager, Unavailable):
+    except NotManager, Unavailable:
         return None
 
 

@@ -7,8 +7,6 @@ first reserves room for its body in both. If there is none it waits, and is refu
 Requests of administrators are not counted. `token_quota` limits what stays in the state.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Iterator

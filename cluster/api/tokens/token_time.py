@@ -15,7 +15,7 @@ import math
 import time
 import types
 from collections.abc import AsyncIterator, Callable, Coroutine, Generator
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -29,8 +29,6 @@ from cluster.runtime import computation
 from cluster.runtime.clock import Clock
 from cluster.runtime.task_group import TaskGroup
 from cluster.store.transaction import Transaction
-
-T = TypeVar("T")
 
 SHARE: Final = 0.25  # of the manager's time, which one token may use in the long run
 BURST_S: Final = 10.0  # the CPU time that a token may use before it has to wait
@@ -66,7 +64,7 @@ class TokenTime:
         """Wait until a token is within its share; raise `Unavailable` if that takes too long."""
         await self._account(token).wait()
 
-    async def charged(self, token: DeployToken, work: Coroutine[Any, Any, T]) -> T:
+    async def charged[T](self, token: DeployToken, work: Coroutine[Any, Any, T]) -> T:
         """Await `work` at the token's expense."""
         account = self._account(token)
         former = computation.budget.set(account)
@@ -76,7 +74,7 @@ class TokenTime:
             computation.budget.reset(former)
             self._store_debt(token.id, account)
 
-    def _account(self, token: DeployToken) -> "_Account":
+    def _account(self, token: DeployToken) -> _Account:
         """Return a token's account, which includes the debt that a leader has stored."""
         account = self._accounts.get(token.id)
         if account is None:
@@ -87,7 +85,7 @@ class TokenTime:
             account.adopt(cluster.token_debts[token.id], self._clock.now())
         return account
 
-    def _store_debt(self, token_id: TokenId, account: "_Account") -> None:
+    def _store_debt(self, token_id: TokenId, account: _Account) -> None:
         """Begin to store a debt that has grown; the client may have hung up, so nobody waits."""
 
         async def store(repaid_at: Timestamp) -> None:
@@ -193,7 +191,7 @@ class _Pace:
 
 
 @types.coroutine
-def _step_by_step(
+def _step_by_step[T](
     work: Coroutine[Any, Any, T], account: _Account, pace: _Pace
 ) -> Generator[Any, Any, T]:
     """Await `work`; each step waits for `pace`, and is charged to `account`."""

@@ -4,8 +4,6 @@ It works through `RemoteContainers`, in the way that `engine_relay` does with th
 direction ends by itself, and neither side sends faster than the other receives.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

@@ -4,8 +4,6 @@ A member of a cluster must not stay down because another program has such an add
 does not have it yet.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections.abc import Callable

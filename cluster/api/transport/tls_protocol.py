@@ -232,7 +232,7 @@ class TlsProtocol(asyncio.BufferedProtocol):
                 data = self._tls.read(_CHUNK_BYTES)
             except ssl.SSLWantReadError:
                 break
-            except (ssl.SSLZeroReturnError, ssl.SSLEOFError):
+            except ssl.SSLZeroReturnError, ssl.SSLEOFError:
                 data = b""
             except ssl.SSLError as error:
                 self._refusals.refused(self._peer(), error.reason or str(error))

@@ -10,6 +10,7 @@ A volume is "set aside" when a recovery replaces it and keeps its data under a n
 import re
 from collections import defaultdict
 from collections.abc import Mapping
+from functools import cached_property
 from typing import Final
 
 from msgspec.structs import replace
@@ -20,7 +21,6 @@ from cluster.model.stack import plain_name, stack_of
 from cluster.model.tasks.hooks import runs_of
 from cluster.model.tasks.volume_mounts import volumes_of_service
 from cluster.model.token import DeployToken
-from cluster.runtime.lazy_property import lazy_property
 from cluster.store.previews import preview_owning
 from cluster.store.state import ClusterState
 
@@ -99,7 +99,7 @@ class OtherStacks:
             return self._token.covers(stack_of(service.spec.labels))
         return self._token.covers_name(name) and not self.owner_of_name(name)
 
-    @lazy_property
+    @cached_property
     def _services(self) -> Mapping[str, list[Service]]:
         """The services of each stack that the token does not cover."""
         found: dict[str, list[Service]] = {plain_name(one.name): [] for one in self._state.stacks}
@@ -107,7 +107,7 @@ class OtherStacks:
             found.setdefault(stack_of(service.spec.labels), []).append(service)
         return {name: found[name] for name in found if name and not self._token.covers(name)}
 
-    @lazy_property
+    @cached_property
     def _volumes(self) -> Mapping[str, set[str]]:
         """For each volume, the other stacks that its labels name; these stacks may be gone."""
         found: defaultdict[str, set[str]] = defaultdict(set)

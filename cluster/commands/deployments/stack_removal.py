@@ -4,7 +4,6 @@
 """
 
 from collections.abc import Iterable, Iterator
-from typing import TypeVar
 
 from cluster.commands.guard.guard import note_removal
 from cluster.commands.networks import remove_network
@@ -20,8 +19,6 @@ from cluster.model.stack import stack_of
 from cluster.rules.problem import shown
 from cluster.store.table import Table
 from cluster.store.transaction import Transaction
-
-T = TypeVar("T", Service, Secret, Config, Network)
 
 
 class Removal(SpecStruct, frozen=True, kw_only=True, gc=False):
@@ -55,7 +52,9 @@ def remove_from_stack(tx: Transaction, name: str, wanted: Removal) -> None:
         remove_network(tx, network.id)
 
 
-def _of_stack(name: str, table: Table[T], ids: Iterable[str], place: str) -> Iterator[T]:
+def _of_stack[T: (Service, Secret, Config, Network)](
+    name: str, table: Table[T], ids: Iterable[str], place: str
+) -> Iterator[T]:
     for object_id in dict.fromkeys(ids):
         item = table.get(object_id)
         if item is None or stack_of(item.spec.labels) != name:

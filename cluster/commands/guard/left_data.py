@@ -10,6 +10,7 @@ path of the project. Such a volume may take over the data of an earlier bind mou
 import posixpath
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from functools import cached_property
 from typing import Final
 
 from cluster.commands.guard.former_services import FormerServices
@@ -31,7 +32,6 @@ from cluster.locality.homes import homes_of
 from cluster.locality.storage import Storage
 from cluster.model.services.service import Service
 from cluster.model.tasks.volume_mounts import has_own_data
-from cluster.runtime.lazy_property import lazy_property
 from cluster.store.state import ClusterState
 from stack.engine_api.host_paths import held_paths_in, is_within
 from stack.engine_api.losses import Loss
@@ -112,7 +112,7 @@ class _Comparison:
             return False
         return had.storage in self._writers
 
-    @lazy_property
+    @cached_property
     def _writers(self) -> dict[Storage, set[str]]:
         """The names of the services that the stack's files keep, by what they write to."""
         change = self._change
@@ -126,7 +126,7 @@ class _Comparison:
                     writers[mounted.storage].add(service.spec.name)
         return dict(writers)
 
-    @lazy_property
+    @cached_property
     def _given_up_at(self) -> dict[str, list[tuple[Service, Mounted]]]:
         """The writable mounts of the services that the files no longer have, by target."""
         found = defaultdict[str, list[tuple[Service, Mounted]]](list)

@@ -52,7 +52,7 @@ class PortReach(NamedTuple):
         """Whether it has no limit."""
         return self.is_published and not self.addresses and not self.sources
 
-    def is_within(self, other: "PortReach") -> bool:
+    def is_within(self, other: PortReach) -> bool:
         """Whether everybody who reaches this port also reaches the other one."""
         if not self.is_published or not other.is_published:
             return not self.is_published

@@ -12,6 +12,7 @@ registry gives the image to the service's login, or to a client without a login.
 
 import re
 from collections.abc import Collection, Iterable, Iterator
+from functools import cached_property
 from typing import Final, NamedTuple
 
 from cluster.commands.access.token_scope import denied
@@ -25,7 +26,6 @@ from cluster.model.stack import stack_of
 from cluster.model.tasks.hooks import images_of
 from cluster.model.tasks.task import Task
 from cluster.model.token import DeployToken
-from cluster.runtime.lazy_property import lazy_property
 from cluster.store.change import Created, Deleted
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
@@ -158,7 +158,7 @@ class KnownImages:
     def _is_open(self, record: PushedImage) -> bool:
         return is_open_to(self._token, self._state, record)
 
-    @lazy_property
+    @cached_property
     def _all_uses(self) -> tuple[ImageUse, ...]:
         """The images that all services run, and those to which they can be rolled back."""
         found: list[ImageUse] = []
@@ -174,13 +174,13 @@ class KnownImages:
                 found += _uses(service_of_run.spec, service_of_run.registry_auth)
         return tuple(dict.fromkeys(found))
 
-    @lazy_property
+    @cached_property
     def _own(self) -> frozenset[str]:
         """The digests of the images of the token's stacks, and the names of those without one."""
         own = (use.image for use in self._all_uses if self._token.covers(use.stack))
         return frozenset(_digest(image) or image for image in own)
 
-    @lazy_property
+    @cached_property
     def _others(self) -> dict[str, list[ImageUse]]:
         """The images of other stacks, by repository and by digest."""
         found: dict[str, list[ImageUse]] = {}
@@ -190,7 +190,7 @@ class KnownImages:
                     found.setdefault(key, []).append(use)
         return found
 
-    @lazy_property
+    @cached_property
     def _records_by_key(self) -> dict[str, list[PushedImage]]:
         """The records by digest, and by repository unless anyone may store an image under it."""
         found: dict[str, list[PushedImage]] = {}

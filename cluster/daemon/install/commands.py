@@ -3,8 +3,6 @@
 What they need is imported when they run, as the daemon starts faster without it.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from typing import TYPE_CHECKING

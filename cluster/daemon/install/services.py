@@ -117,7 +117,7 @@ async def _answers(client: EngineClient) -> bool:
 def _last_lines(service: str) -> list[str]:
     try:
         done = _run("journalctl", "-t", service, "-n", str(_LOG_LINES), "-o", "cat", "--no-pager")
-    except (OSError, FailedPrecondition):
+    except OSError, FailedPrecondition:
         return []
     return done.stdout.splitlines()
 

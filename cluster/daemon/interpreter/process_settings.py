@@ -9,7 +9,6 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from cluster.daemon.interpreter.ending import Ending
-from cluster.daemon.interpreter.old_python import fix_timeouts
 from cluster.daemon.interpreter.watchdog import start_watchdog
 from cluster.runtime.log import configure_logging
 from cluster.runtime.task_group import TaskGroup
@@ -40,7 +39,6 @@ def prepare_process(log_level: str) -> None:
     configure_logging(log_level)
     systemd.take_variables()
     raise_file_limit()
-    fix_timeouts()
     # glibc gives each thread its own heap, and what one of them frees is of no use to the others.
     # Python lets its threads take turns, so that they hardly wait for each other on a single one.
     libc.mallopt(libc.M_ARENA_MAX, 1)

@@ -89,7 +89,7 @@ class EncryptionKey:
                     self._next = new_node_key(self._node_id)
                 coming = self._next.public_key if self._next else ""
                 self._known = replace(status.info, next_public_key=coming)
-        except (TimeoutError, Unavailable):
+        except TimeoutError, Unavailable:
             if self._process.is_available():
                 asyncio.get_running_loop().call_later(TIMEOUT_S, self._on_change)
         except ClusterError as error:  # such as a full disk

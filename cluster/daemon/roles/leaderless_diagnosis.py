@@ -3,8 +3,6 @@
 `cluster.features.doctor.findings.cluster` does it for the whole cluster.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
@@ -150,7 +148,7 @@ async def _leads(store: ReplicatedStore) -> bool:
     try:
         async with asyncio.timeout(ANSWER_TIMEOUT_S):
             await store.read_barrier()
-    except (NotLeader, TimeoutError):
+    except NotLeader, TimeoutError:
         return False
     return True
 

@@ -4,8 +4,6 @@ Only the leader knows the current role of a node: one that was just promoted may
 knowing it. So every node that leaves sends the request, whatever role it thinks it has.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass

@@ -2,15 +2,11 @@
 
 import random
 from collections.abc import Sequence
-from typing import TypeVar
 
 from cluster.daemon.roles.worker_role import WorkerRole
 from cluster.errors import ClusterError, Unavailable
 from cluster.rpc.error_status import LeaderRedirect
 from cluster.rpc.methods import Method
-
-Request = TypeVar("Request")
-Response = TypeVar("Response")
 
 
 class ManagerCalls:
@@ -22,7 +18,7 @@ class ManagerCalls:
         self._seeds = seeds
         self._rng = rng
 
-    async def ask_leader(
+    async def ask_leader[Request, Response](
         self, method: Method[Request, Response], request: Request, *, timeout_s: float
     ) -> Response:
         """Call one manager after the other; one that does not lead returns the leader's address."""
@@ -43,7 +39,7 @@ class ManagerCalls:
                     waiting.insert(0, error.leader_addr)
         raise failure
 
-    async def ask(
+    async def ask[Request, Response](
         self, addr: str, method: Method[Request, Response], request: Request, timeout_s: float
     ) -> Response:
         """Call the manager at one address."""

@@ -347,7 +347,7 @@ class ManagerRole:
             if channel is None:
                 return False
             answer = await channel.call(methods.RAFT_READ_INDEX, Empty(), timeout_s=ASK_TIMEOUT_S)
-        except (Unavailable, PermissionDenied):  # denied if this node was just demoted
+        except Unavailable, PermissionDenied:  # denied if this node was just demoted
             return False
         self._lagging = answer.lagging
         try:
@@ -373,7 +373,7 @@ class ManagerRole:
             await old.close()
         return channel
 
-    async def forward(self, request: ForwardRequest) -> AsyncGenerator[ForwardPart, None]:
+    async def forward(self, request: ForwardRequest) -> AsyncGenerator[ForwardPart]:
         deadline_s = self.clock.monotonic_s() + LEADER_TIMEOUT_S
         while True:
             channel = await self._channel_to_leader()
@@ -394,7 +394,7 @@ class ManagerRole:
                     yield part
                 return
 
-    async def _first_part(self, parts: AsyncGenerator[ForwardPart, None]) -> ForwardPart | None:
+    async def _first_part(self, parts: AsyncGenerator[ForwardPart]) -> ForwardPart | None:
         """Return the first part of the leader's response; fail when another manager leads.
 
         A leader that hangs is replaced long before its connections time out.
@@ -407,7 +407,7 @@ class ManagerRole:
                 "the leader changed during the request, which may still take effect: check before"
                 " you retry"
             ) from error
-        except (NotLeader, NotConnected):
+        except NotLeader, NotConnected:
             raise
         except Unavailable as error:
             raise Unavailable(

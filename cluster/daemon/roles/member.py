@@ -8,8 +8,6 @@ re-created with `--force-new-cluster`. The lock (`NodeLock`) encrypts a manager'
 the cluster has autolock.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -4,8 +4,6 @@
 `cluster.ca.renewal` decides when a renewal is due.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING

@@ -14,5 +14,5 @@ def package_features() -> tuple[str, ...]:
     try:
         release = json.loads(Path(sys.prefix).with_name("release.json").read_bytes())
         return (code_feature(release["code"]),)
-    except (OSError, ValueError, LookupError, TypeError):
+    except OSError, ValueError, LookupError, TypeError:
         return ()

@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final
 
 from cluster.ca.identity import NodeIdentity
 from cluster.daemon.roles.leave import LEADER_TIMEOUT_S, RETRY_S
@@ -30,8 +30,6 @@ from cluster.rpc.running_request import RunningRequest
 from cluster.rpc.server import RpcServer
 from cluster.store.audit_log import record_container, record_refusal
 from cluster.store.transaction import Transaction
-
-Request = TypeVar("Request")
 
 RECORD_TIMEOUT_S: Final = 5.0
 
@@ -97,12 +95,12 @@ class RemoteContainers:
                 )
         except TimeoutError:
             raise Unavailable("the leader does not respond") from None
-        except (NotLeader, Unavailable):
+        except NotLeader, Unavailable:
             self._hasty_until_s = loop.time() + HASTY_S
             raise
         self._hasty_until_s = 0.0
 
-    async def _on_leader(
+    async def _on_leader[Request](
         self,
         method: Method[Request, Empty],
         request: Request,
@@ -124,7 +122,7 @@ class RemoteContainers:
                 if leader is None:
                     raise NotLeader("the cluster has no leader at the moment: try again")
                 return await leader.call(method, request, timeout_s=timeout_s)
-            except (NotLeader, NotConnected):
+            except NotLeader, NotConnected:
                 if asyncio.get_running_loop().time() > deadline_s:
                     raise
             await asyncio.sleep(RETRY_S)

@@ -20,7 +20,7 @@ class Owner(NamedTuple):
     uid: int = 0
     gid: int = 0
 
-    def on_host(self, root: "Owner") -> "Owner":
+    def on_host(self, root: Owner) -> Owner:
         """Return the host's numbers for those in a container whose root is `root` on the host."""
         return Owner(root.uid + self.uid, root.gid + self.gid)
 

@@ -76,7 +76,7 @@ class Stamp(NamedTuple):
     version: int = 0
     created_at: int = 0
 
-    def is_before(self, last: "Stamp") -> bool:
+    def is_before(self, last: Stamp) -> bool:
         """Whether this stamp's spec is older than that of `last`. A rollback counts as newer.
 
         The revisions of another cluster, or from before a restore of this one, do not count.
@@ -85,7 +85,7 @@ class Stamp(NamedTuple):
         is_comparable = self.cluster == last.cluster and not is_restored
         return is_comparable and self.spec_version < last.spec_version
 
-    def is_of_same_task(self, other: "Stamp") -> bool:
+    def is_of_same_task(self, other: Stamp) -> bool:
         """Whether two stamps are one task's, whose revision changes with its status."""
         return self._replace(version=other.version) == other
 
@@ -157,7 +157,7 @@ def decoded(data: bytes) -> Record:
     try:
         plain = zlib.decompressobj().decompress(data, MOST_RECORD_BYTES)
         stored = msgspec.msgpack.decode(plain, type=Record | _RecordOfFormat1)
-    except (zlib.error, msgspec.DecodeError, RecursionError, UnicodeDecodeError):
+    except zlib.error, msgspec.DecodeError, RecursionError, UnicodeDecodeError:
         return Record()
     record: Record = stored if isinstance(stored, Record) else _of_format_1(stored)
     paths = filter(None, (*record.files, *record.pending, record.torn))

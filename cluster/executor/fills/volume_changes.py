@@ -34,7 +34,7 @@ def inline_content(entry: Entry) -> BinaryIO:
 
 
 @contextlib.contextmanager
-def staging_in(tree: VolumeTree, root: Owner) -> Iterator["Staging"]:
+def staging_in(tree: VolumeTree, root: Owner) -> Iterator[Staging]:
     """Yield an empty staging directory; the containers' root is `root` on the host."""
     _remove_staging(tree)
     os.mkdir(STAGING, 0o700, dir_fd=tree.top)

@@ -78,7 +78,7 @@ def compare(top: Path, archive: Archive, path: str) -> Comparison:
 
 
 @contextlib.contextmanager
-def locked_volume(top: Path, root: Owner | None = None) -> Iterator["VolumeFiles"]:
+def locked_volume(top: Path, root: Owner | None = None) -> Iterator[VolumeFiles]:
     """Yield the files of a volume to one task at a time; its containers' root is `root`."""
     with _locked(top, fcntl.LOCK_EX), _opened(top, root or Owner()) as files:
         yield files

@@ -42,7 +42,7 @@ def read_mark(directory: Path, task: Task) -> StartMark | None:
     """Return the mark of a task's service, if the directory has a valid one."""
     try:
         return msgspec.json.decode(os.getxattr(directory, _attribute(task)), type=StartMark)
-    except (OSError, ValueError, RecursionError, msgspec.DecodeError):  # containers can write it
+    except OSError, ValueError, RecursionError, msgspec.DecodeError:  # containers can write it
         return None
 
 

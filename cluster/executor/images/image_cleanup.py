@@ -113,7 +113,7 @@ async def remove_with_containers(engine: Engine, image: LocalImage, ended: Itera
         for name in sorted(set(image.digests).difference(image.names)):
             with contextlib.suppress(NotFound):
                 await engine.remove_image(name)
-    except (FailedPrecondition, NotFound):  # a container or a user was faster
+    except FailedPrecondition, NotFound:  # a container or a user was faster
         return False
     return True
 

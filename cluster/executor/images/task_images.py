@@ -13,8 +13,6 @@ Images that users have pushed to the cluster come from its managers, through a r
 This module matches text of the Docker Engine.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re
@@ -193,7 +191,7 @@ class Images:
         log.info("pulling image", image=image)
         try:
             await self.pulls.pull(image, None if auth is None else auth.encoded, image=image)
-        except (Unavailable, NoRoom):
+        except Unavailable, NoRoom:
             raise
         except ClusterError as error:
             advice = login_advice(str(error), is_sent=auth is not None)
@@ -223,7 +221,7 @@ class Images:
         log.info("pulling image from the managers", image=image)
         try:
             await self.pulls.pull(name, pushed.login, image=image)
-        except (Unavailable, NoRoom):
+        except Unavailable, NoRoom:
             raise
         except ClusterError as error:
             reason = f"cannot get it from the managers: {error}"

@@ -63,7 +63,7 @@ class Blobs(Protocol):
 
 
 @asynccontextmanager
-async def opened_files(archive: Archive, blobs: Blobs | None) -> AsyncIterator["OpenedFiles"]:
+async def opened_files(archive: Archive, blobs: Blobs | None) -> AsyncIterator[OpenedFiles]:
     """Give access to the files of a secret's archive; raises as `OpenedFiles.open` does."""
     fetcher = _Fetcher(blobs)
     try:
@@ -78,7 +78,7 @@ async def opened_files(archive: Archive, blobs: Blobs | None) -> AsyncIterator["
 class OpenedFiles:
     """An `archive` with all its entries, and the contents of its files."""
 
-    def __init__(self, archive: Archive, packs: Sequence[Pack], fetcher: "_Fetcher") -> None:
+    def __init__(self, archive: Archive, packs: Sequence[Pack], fetcher: _Fetcher) -> None:
         self.archive = archive
         self._packs = packs
         self._fetcher = fetcher
@@ -114,7 +114,7 @@ class OpenedFiles:
         """Where each pack begins in that sequence; the last number is its end."""
         return list(accumulate((one.size_bytes for one in self._packs), initial=0))
 
-    def _chunks(self, stored: Stored) -> Generator[memoryview, None, None]:
+    def _chunks(self, stored: Stored) -> Generator[memoryview]:
         """Yield the content of a file; its last chunk only if the whole has the right digest."""
         position = self._file_starts[stored]
         end = position + stored.size_bytes
@@ -215,7 +215,7 @@ async def _listed(named: bytes, fetcher: _Fetcher) -> tuple[Archive, Sequence[Pa
     """Fetch the listing that a secret names; return its archive and the packs of its files."""
     try:
         packs = msgspec.msgpack.decode(named, type=tuple[Pack, ...])
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         raise InvalidArgument(_DAMAGED) from None
     if size_of(packs) > MOST_LISTING_BYTES:
         raise InvalidArgument(_DAMAGED)
@@ -225,9 +225,11 @@ async def _listed(named: bytes, fetcher: _Fetcher) -> tuple[Archive, Sequence[Pa
 
 def _read_listing(packs: Sequence[Pack], blobs: Sequence[bytes]) -> tuple[Archive, Sequence[Pack]]:
     try:
-        listing = msgspec.msgpack.decode(b"".join(map(_decrypted, packs, blobs)), type=Listing)
+        listing = msgspec.msgpack.decode(
+            b"".join(map(_decrypted, packs, blobs, strict=True)), type=Listing
+        )
         archive = unpack_archive(listing.archive, _MOST_LISTED)
-    except (ValueError, msgspec.DecodeError, RecursionError):
+    except ValueError, msgspec.DecodeError, RecursionError:
         raise InvalidArgument(_DAMAGED) from None
     sizes = [one.stored.size_bytes for one in archive.entries if one.stored]
     is_whole = min(sizes, default=0) >= 0 and sum(sizes) == size_of(listing.packs)

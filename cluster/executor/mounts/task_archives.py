@@ -8,7 +8,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from typing import Final, TypeVar
+from typing import Final
 
 from cluster.errors import InvalidArgument
 from cluster.executor.mounts.large_paths import Blobs, OpenedFiles, opened_files
@@ -16,8 +16,6 @@ from cluster.executor.mounts.mounted_files import TaskSource
 from cluster.model.ids import SecretId
 from cluster.model.tasks.task import Task
 from stack.engine_api.project_files import Archive, TaskLimit, size_of, unpack_archive
-
-T = TypeVar("T")
 
 Archives = Mapping[str, OpenedFiles]
 """By the target of their secret; "" is an archive without entries."""
@@ -57,7 +55,7 @@ async def opened_archives(
         yield archives
 
 
-async def in_thread(work: Callable[[], T], archives: Archives) -> T:
+async def in_thread[T](work: Callable[[], T], archives: Archives) -> T:
     """Do blocking work with archives. If this is cancelled, it still waits for the work to end."""
     running = asyncio.wrap_future(_threads.submit(work))
     try:

@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractAsyncContextManager
 from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from cluster.engine.engine import Engine
 from cluster.engine.volume_directory import data_directory
@@ -56,8 +56,6 @@ _MASKED: Final = (
     "/sys/devices/virtual/powercap"
 )
 """What those engines mask unless a request has a list of its own."""
-
-T = TypeVar("T")
 
 
 class _Started(NamedTuple):
@@ -303,7 +301,7 @@ def _mount_points(container: Json, target: str) -> Iterator[str]:
             yield posixpath.relpath(path, outer)
 
 
-async def _in_thread(work: Callable[[], T], fill: VolumeFill, archives: Archives) -> T:
+async def _in_thread[T](work: Callable[[], T], fill: VolumeFill, archives: Archives) -> T:
     try:
         return await in_thread(work, archives)
     except OSError as error:

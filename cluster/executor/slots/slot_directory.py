@@ -13,7 +13,6 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import ParamSpec, TypeVar
 
 from cluster.engine.aside_volumes import create_aside, set_aside
 from cluster.engine.engine import Engine
@@ -25,9 +24,6 @@ from cluster.model.stack import stack_of
 from cluster.model.units import Timestamp
 from cluster.runtime.log import log
 from stack.engine_api.well_known import TASK_ID_LABEL
-
-T = TypeVar("T")
-P = ParamSpec("P")
 
 
 @dataclass(frozen=True)
@@ -100,7 +96,7 @@ async def is_written(top: Path) -> bool:
     return await to_end(slot_files.own_content, top) == "written"
 
 
-async def to_end(work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+async def to_end[**P, T](work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
     """Work on files in a thread; a cancelled caller keeps its locks until that has ended."""
     running = asyncio.ensure_future(asyncio.to_thread(work, *args, **kwargs))
     try:

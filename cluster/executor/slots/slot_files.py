@@ -78,7 +78,7 @@ def given_to(top: Path) -> Given | None:
     try:
         given = msgspec.json.decode(top.with_name(_RECORD).read_bytes(), type=Given)
         found = _described(top, given.image, given.mount_points, given.entries)
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return None
     return given if found == given else None
 

@@ -29,7 +29,7 @@ class BlobSource(msgspec.Struct, frozen=True):
     asks_all: bool = False
     only_images: bool = False
 
-    async def chunks(self, digest: str, offset: int = 0) -> AsyncGenerator[BlobChunk, None]:
+    async def chunks(self, digest: str, offset: int = 0) -> AsyncGenerator[BlobChunk]:
         """Iterate over a blob from `offset`; the first chunk may be empty, and has the full size.
 
         A push ends when a majority of the managers has the image. So if a majority lacks the blob,

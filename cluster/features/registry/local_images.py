@@ -30,7 +30,7 @@ async def serving_directory(node: NodeParts, directory: Path, clock: Clock) -> A
 class _LocalBlobs(BlobSource, frozen=True, kw_only=True):
     files: ImageStore
 
-    async def chunks(self, digest: str, offset: int = 0) -> AsyncGenerator[BlobChunk, None]:
+    async def chunks(self, digest: str, offset: int = 0) -> AsyncGenerator[BlobChunk]:
         while True:
             data, size = await self.files.read(digest, offset, CHUNK_BYTES)
             yield BlobChunk(size=size, data=data)

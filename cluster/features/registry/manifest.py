@@ -78,7 +78,7 @@ def read_platform(config: bytes) -> tuple[Platform, ...]:
     """Return the platform in an image's configuration, nothing if there is none."""
     try:
         return _known([msgspec.json.decode(config, type=_Platform)])
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return ()
 
 

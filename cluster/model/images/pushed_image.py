@@ -4,11 +4,9 @@ Managers keep them as files (the registry), not in the replicated state: a servi
 its image by digest, which is all that must be agreed on.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -56,9 +54,6 @@ class ImageDeployment(ObjectStruct, frozen=True, kw_only=True, gc=False):
     def key(self) -> tuple[str, ...]:
         """What a later stamp must have in common with this one to replace it."""
         return self.stack, self.service
-
-
-Stamp = TypeVar("Stamp", ImageBuild, ImageDeployment)
 
 
 class PushedImage(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -173,7 +168,9 @@ def token_of_author(author: str) -> str:
     return author.removeprefix(_PREFIX) if author.startswith(_PREFIX) else ""
 
 
-def latest_stamps(stamps: Iterable[Stamp], after: int = 0) -> tuple[Stamp, ...]:
+def latest_stamps[Stamp: (ImageBuild, ImageDeployment)](
+    stamps: Iterable[Stamp], after: int = 0
+) -> tuple[Stamp, ...]:
     """Return the latest stamp of each key that is later than `after`, in a fixed order."""
     in_order = sorted(stamps, key=lambda one: (one.at, one.key, repr(one)))
     latest = {one.key: one for one in in_order if one.at > after}

@@ -45,7 +45,7 @@ def decode_registry_auth(encoded: str) -> dict[str, Any]:
     try:
         data = base64.b64decode(text + "=" * (-len(text) % 4), validate=True)
         content = msgspec.json.decode(data or b"{}")
-    except (binascii.Error, ValueError, msgspec.DecodeError, RecursionError):
+    except binascii.Error, ValueError, msgspec.DecodeError, RecursionError:
         content = None
     if not isinstance(content, dict):
         raise InvalidArgument(

@@ -4,8 +4,6 @@ The leader requests a diagnosis from all nodes (`cluster.features.doctor.finding
 derives findings from their reports.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from enum import StrEnum

@@ -4,8 +4,6 @@ Every network has an IPv4 subnet, from which `cluster.allocator` numbers its mem
 IPv6 address ends with the bits of its IPv4 address, so nothing more is allocated or stored.
 """
 
-from __future__ import annotations
-
 import functools
 import ipaddress
 from typing import TYPE_CHECKING, Final

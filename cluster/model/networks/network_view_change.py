@@ -7,15 +7,12 @@ The manager sends `difference(old, new)`, and the node applies it with `merge`:
 from collections.abc import Mapping
 from itertools import compress, count
 from operator import is_not
-from typing import TypeVar
 
 from msgspec.structs import replace
 
 from cluster.model.ids import NetworkId, ServiceId, TaskId
 from cluster.model.networks.network_view import IngressView, NetworkView, NodeView, PeerNode
 from cluster.model.spec_struct import ObjectStruct
-
-T = TypeVar("T")
 
 
 class NetworkChange(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -172,13 +169,15 @@ def _network_difference(old: NetworkView | None, new: NetworkView) -> NetworkCha
     )
 
 
-def _unshared(old: tuple[T, ...], new: tuple[T, ...]) -> tuple[tuple[T, ...], tuple[T, ...]]:
+def _unshared[T](old: tuple[T, ...], new: tuple[T, ...]) -> tuple[tuple[T, ...], tuple[T, ...]]:
     """Return `old` and `new` without the identical objects at their start and their end.
 
     A manager's views share the endpoints that have not changed, so few are left to compare.
     """
     for _ in ("start", "end"):
-        shared = next(compress(count(), map(is_not, old, new)), min(len(old), len(new)))
+        shared = next(
+            compress(count(), map(is_not, old, new, strict=False)), min(len(old), len(new))
+        )
         old = old[shared:][::-1]
         new = new[shared:][::-1]
     return old, new

@@ -4,8 +4,6 @@ The syntax is Docker Swarm's: a key, ``==`` or ``!=``, and a value that is compa
 to case. A missing label counts as empty. An unknown key matches no node with either operator.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from functools import lru_cache

@@ -158,6 +158,6 @@ def _zone(name: str) -> tzinfo:
     try:
         if name[:1].isupper():  # "localtime" would differ between managers
             return UTC if name == "UTC" else ZoneInfo(name)
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         pass
     raise ValueError(f"time zone {name!r} is unknown: name one like Europe/Berlin")

@@ -69,7 +69,7 @@ class NetworkAttachment(ObjectStruct, frozen=True, kw_only=True, gc=False):
     aliases: tuple[str, ...] = ()
     step_address: str = ""
 
-    def for_steps(self) -> "NetworkAttachment":
+    def for_steps(self) -> NetworkAttachment:
         """Return the attachment that the task's steps have."""
         return replace(self, address=self.step_address) if self.step_address else self
 

@@ -13,8 +13,6 @@ the index means the device at that place in the node's list. If it has only a nu
 task reserves one of them under that index.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping

@@ -4,8 +4,6 @@ Only nodes with tasks that use a secret receive it, and they keep it in memory. 
 data of configs, but not of secrets.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from cluster.model.ids import ConfigId, SecretId

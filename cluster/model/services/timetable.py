@@ -3,8 +3,6 @@
 `cluster.features.cron.leader` starts the runs; `cron` calculates their times.
 """
 
-from __future__ import annotations
-
 from typing import Final, Literal, NamedTuple
 
 from msgspec.structs import replace

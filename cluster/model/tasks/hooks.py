@@ -6,7 +6,7 @@ from the real task, so the executor gives a step its networks, files and checks 
 """
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -26,7 +26,6 @@ PRE_STOP_TIMEOUT_NS: Final = 600 * SECOND_NS
 HookResult = tuple[int, str]
 """The exit code of a hook, and its last lines if that is not 0."""
 
-T = TypeVar("T", bound=msgspec.Struct)
 
 _SUFFIX: Final = ".pre_start."
 _TEMPLATE: Final = ("ContainerSpec", "LogDriver", "Resources")
@@ -175,6 +174,6 @@ def _check_members(place: str, given: Mapping[str, Any], known: tuple[str, ...])
             raise InvalidArgument(f"{place}.{name}: a step has no such setting")
 
 
-def _converted(members: Mapping[str, Any], kind: type[T]) -> T:
+def _converted[T: msgspec.Struct](members: Mapping[str, Any], kind: type[T]) -> T:
     with InvalidArgument.wraps("template", msgspec.ValidationError):
         return msgspec.convert(members, kind)

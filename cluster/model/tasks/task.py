@@ -3,8 +3,6 @@
 A task is never restarted: the orchestrator replaces it. `task_state` has the transitions.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec.structs import replace

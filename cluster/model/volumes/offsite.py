@@ -4,8 +4,6 @@ The destination holds one restic repository for the cluster's backup and its ima
 each volume. `cluster.features.backups.leader.offsite` fills them.
 """
 
-from __future__ import annotations
-
 import hmac
 from collections.abc import Mapping
 from typing import Final

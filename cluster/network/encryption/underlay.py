@@ -194,7 +194,7 @@ def _read_key(path: Path) -> NodeKey | None:
         key = msgspec.json.decode(path.read_bytes(), type=NodeKey)
     except FileNotFoundError:
         return None
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         log.warning("cannot read the key for WireGuard", path=str(path))
         return None
     return key if _is_valid(key) else None

@@ -5,8 +5,6 @@ netlink (linux/wireguard.h), and lines on a unix socket (wireguard.com/xplatform
 device is made on the host, where its UDP socket stays, and then moved to a namespace.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

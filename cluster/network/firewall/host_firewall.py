@@ -254,7 +254,7 @@ def saved_rules(family: str) -> str:
     program = "ip6tables-save" if family == "IPv6" else "iptables-save"
     try:
         return _run(program).stdout
-    except (OSError, Unavailable):
+    except OSError, Unavailable:
         return ""
 
 

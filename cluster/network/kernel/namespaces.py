@@ -10,11 +10,9 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from cluster.system import libc
-
-T = TypeVar("T")
 
 NAMESPACES: Final = Path("/run/netns")
 
@@ -105,7 +103,7 @@ def write_device_setting(name: str, device: str, setting: str, value: int) -> No
         os.write(file, str(value).encode())
 
 
-def in_thread(act: Callable[[], T]) -> T:
+def in_thread[T](act: Callable[[], T]) -> T:
     """Run a function in a thread of its own, which may change its namespaces."""
     with ThreadPoolExecutor(1) as thread:
         return thread.submit(act).result()

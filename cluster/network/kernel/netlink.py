@@ -4,8 +4,6 @@
 linux/rtnetlink.h, if_link.h, if_addr.h, neighbour.h and fib_rules.h.
 """
 
-from __future__ import annotations
-
 import errno
 import functools
 import socket

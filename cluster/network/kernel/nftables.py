@@ -95,7 +95,7 @@ class Nftables:
         self._library.nft_ctx_output_set_flags(self._context, _JSON | _TERSE)
         try:
             return list(json.loads(self.run("list ruleset"))["nftables"])
-        except (RulesError, ValueError):
+        except RulesError, ValueError:
             return []
         finally:
             self._library.nft_ctx_output_set_flags(self._context, 0)

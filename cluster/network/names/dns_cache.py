@@ -134,7 +134,7 @@ def record_ttls(response: bytes) -> Ttls | None:
             elif number < answers + authorities and kind == dns_message.SOA:
                 (minimum_s,) = struct.unpack_from("!I", response, position - _MINIMUM_BYTES)
                 negative_ttl_s = min(ttl_s, minimum_s, MAX_NEGATIVE_TTL_S)
-    except (IndexError, struct.error):
+    except IndexError, struct.error:
         return None
     lifetime_s = min((ttl_s for _, ttl_s in ttls), default=0)
     (asked,) = struct.unpack_from("!H", response, _behind_name(response, dns_message.HEADER_BYTES))

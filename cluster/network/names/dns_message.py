@@ -95,7 +95,7 @@ def parse_query(data: bytes) -> Query | None:
             (size,) = struct.unpack_from("!H", data, end + len(_OPT_START))
             has_edns = True
             limit = min(max(size, PLAIN_LIMIT_BYTES), EDNS_LIMIT_BYTES)
-    except (IndexError, struct.error):
+    except IndexError, struct.error:
         return None
     name = b".".join(labels).lower()
     return Query(identifier, flags, name, kind, data[HEADER_BYTES:end], has_edns, limit)

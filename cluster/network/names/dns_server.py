@@ -211,7 +211,7 @@ class DnsServer:
         try:
             async with own.place(stack, MAX_TCP_PER_CLIENT), self._connections.place(stack, limit):
                 await self._respond_over_tcp(network_id, client, reader, writer)
-        except (OSError, asyncio.IncompleteReadError):
+        except OSError, asyncio.IncompleteReadError:
             pass
         finally:
             writer.transport.abort()  # `close` would wait forever for a client that does not read

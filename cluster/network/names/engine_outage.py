@@ -79,7 +79,7 @@ async def answer_without_engine(
                         )
 
 
-async def _engine_states(engine_socket: Path) -> AsyncGenerator[bool, None]:
+async def _engine_states(engine_socket: Path) -> AsyncGenerator[bool]:
     """Yield again and again whether the engine answers; its end is noticed at once."""
     while True:
         with contextlib.suppress(OSError):

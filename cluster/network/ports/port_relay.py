@@ -12,8 +12,6 @@ The chain of a port is the nftables chain that selects a task. A guarded port is
 certain sources. A flow is the UDP traffic of one client to one address and port.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ipaddress
@@ -193,7 +191,7 @@ class PortRelay:
             await _wait_ready(listener)
             try:
                 connection, client = listener.accept()
-            except (BlockingIOError, ConnectionError):
+            except BlockingIOError, ConnectionError:
                 continue
             except OSError:  # no descriptor is left
                 await asyncio.sleep(ACCEPT_PAUSE_S)

@@ -312,7 +312,7 @@ def rm(client: EngineClient, names: tuple[str, ...]) -> None:
         say(name)
 
 
-def _planned(client: EngineClient, project: ProjectOptions, pattern: str) -> "StackSpec":
+def _planned(client: EngineClient, project: ProjectOptions, pattern: str) -> StackSpec:
     """Return the stack that a token with this pattern would deploy from a project."""
     from stack.cli.access.token_project import planned_stack  # slow to import
 
@@ -328,7 +328,7 @@ def _as_options(listed: Json) -> str:
     return " ".join(grants)
 
 
-def _warn_of_risks(permissions: Iterable[str], response: Json, wanted: "StackSpec | None") -> None:
+def _warn_of_risks(permissions: Iterable[str], response: Json, wanted: StackSpec | None) -> None:
     """Print the risk of each permission, and below it the lines of the project that need it."""
     for word in permissions:
         if word not in _RISKS:
@@ -422,7 +422,7 @@ def _seconds(option: str, duration: str) -> int:
     invalid = UsageError(f"invalid {option} {duration!r}: write it like 90d, 12h or 30m")
     try:
         seconds = int(option_s(duration))
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise invalid from None
     if seconds < 1:
         raise invalid

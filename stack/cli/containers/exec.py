@@ -3,7 +3,7 @@
 import time
 from collections.abc import Callable
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 import click
 
@@ -19,8 +19,6 @@ from stack.engine.payloads import Json
 from stack.engine_api.docker_phrases import CONTAINER_IS_PAUSED
 from stack.errors import EngineError, StackError
 from stack.help_layout import SectionedCommand
-
-T = TypeVar("T")
 
 _PAUSED_POLL_S: Final = 0.5
 _PAUSED_TRIES: Final = 240
@@ -87,7 +85,7 @@ def exec_(
     return exit_code(lambda: containers.command(exec_id)) or 0
 
 
-def _retry_while_paused(name: str, request: Callable[[], T]) -> T:
+def _retry_while_paused[T](name: str, request: Callable[[], T]) -> T:
     """Send a request, and repeat it for two minutes while the container is paused.
 
     Nodes hold a command back during a short pause of their own. They refuse it during a long one,

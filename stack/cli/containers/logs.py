@@ -4,8 +4,6 @@ The nodes search their logs, with those of removed containers (`stack.features.l
 Docker's routes serve --follow, and servers that cannot search.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections.abc import Iterable, Iterator, Mapping

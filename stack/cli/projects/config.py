@@ -4,8 +4,6 @@
 docker-compose does, and `stack.translate` makes the API objects that --objects shows.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from typing import TYPE_CHECKING, Any

@@ -26,7 +26,7 @@ def inputs_digest(build: Build, builds: Mapping[str, Build]) -> str:
     """
     try:
         described = json.dumps(_inputs(build, builds), sort_keys=True)
-    except (OSError, ValueError, KeyError):
+    except OSError, ValueError, KeyError:
         return ""
     return f"sha256:{hashlib.sha256(described.encode()).hexdigest()}"
 

@@ -51,7 +51,7 @@ def read_dockerfile(build: Build) -> Dockerfile | None:
     try:
         text = build.dockerfile_inline or _file_text(build)
         stages = _stages(text, build.args)
-    except (OSError, ValueError, BadTemplate, RequiredVariable):
+    except OSError, ValueError, BadTemplate, RequiredVariable:
         return None
     if not stages:
         return None

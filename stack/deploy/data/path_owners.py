@@ -7,8 +7,6 @@ the project's files, to the cluster if its volume may have other data, and to a 
 mount.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Literal

@@ -171,7 +171,7 @@ def send_archive(client: EngineClient, job_id: str, chunks: Iterable[bytes]) -> 
             for data in chunks:
                 client.send_volume_data(job_id, offset, data, is_end=False)
                 offset += len(data)
-        except (ValueError, OSError, KeyboardInterrupt):
+        except ValueError, OSError, KeyboardInterrupt:
             with contextlib.suppress(StackError):
                 client.send_volume_data(job_id, offset + 1, b"", is_end=True)  # a gap fails the job
             raise

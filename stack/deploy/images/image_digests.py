@@ -235,7 +235,7 @@ def registry_lookup(
             if isinstance(error, EngineUnreachable) and not is_late:  # not the registry's fault
                 raise
             return error
-        except (KeyError, TypeError):
+        except KeyError, TypeError:
             return StackError("the response has no digest")
         finally:
             if has_turn:

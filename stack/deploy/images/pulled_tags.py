@@ -40,7 +40,7 @@ class PulledTags:
         """Return the notes; a missing or damaged file has none."""
         try:
             return msgspec.json.decode(self.path.read_bytes(), type=dict[str, list[str]])
-        except (OSError, ValueError, msgspec.DecodeError):
+        except OSError, ValueError, msgspec.DecodeError:
             return {}
 
     def write(self, notes: Notes) -> None:

@@ -122,7 +122,7 @@ class Removal:
             self._client.remove_from_stack(
                 self._stack, _ids_by_kind(steps), prune=not self._is_whole
             )
-        except (EngineUnreachable, Unavailable, NotFound):
+        except EngineUnreachable, Unavailable, NotFound:
             # Some objects may be gone already, which only single requests tolerate.
             self._remove_each(steps)
         except EngineError:

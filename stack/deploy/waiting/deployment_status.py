@@ -8,16 +8,12 @@ succeeded, and "going back" or "back" during and after its rollback. The lease i
 client holds while it deploys.
 """
 
-from typing import TypeVar
-
 import msgspec
 
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.rollout_rules import UNDECIDED, RolloutFailure, RolloutState
 from stack.errors import NotFound
-
-T = TypeVar("T", bound=msgspec.Struct)
 
 
 class Revision(msgspec.Struct, frozen=True, kw_only=True):
@@ -84,7 +80,7 @@ def read_status(client: EngineClient, stack: str) -> DeploymentStatus:
     )
 
 
-def _read(kind: type[T], shown: Json | None) -> T | None:
+def _read[T: msgspec.Struct](kind: type[T], shown: Json | None) -> T | None:
     """Take the members of `kind` from an object of the API, where `created_at` is ``CreatedAt``."""
     if not shown:
         return None

@@ -80,7 +80,7 @@ def _kept_log(client: EngineClient, task_id: str) -> list[SearchPart]:
     try:
         body = b"".join(client.stream("/stackyard/logs", query, timeout_s=_LOG_TIMEOUT_S))
         parts = msgspec.json.Decoder(SearchPart).decode_lines(body)
-    except (EngineError, EngineUnreachable, msgspec.DecodeError):  # Docker Swarm keeps no logs
+    except EngineError, EngineUnreachable, msgspec.DecodeError:  # Docker Swarm keeps no logs
         return []
     return [part for part in parts if part.source is not None]
 

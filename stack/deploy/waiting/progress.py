@@ -7,8 +7,6 @@ A task's place is the slot or node that it fills. A task is wanted unless it is 
 present or current if it was made from the service's present spec.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 

@@ -107,7 +107,7 @@ class RolloutWatch:
             notify_changes(services, self._notified, self._notify)
         except NotFound:
             raise NotConverged(f"stack {self._stack} was removed during the deployment") from None
-        except (EngineUnreachable, Unavailable):
+        except EngineUnreachable, Unavailable:
             if self._poller.now() - self._reached_at > _UNREACHABLE_TIMEOUT_S:
                 raise
             return False

@@ -13,7 +13,6 @@ _SPACE: Final = " \t\r\n"
 _INT64: Final = range(-(1 << 63), 1 << 63)
 
 _OPEN: Final = re.compile(r"\{\{(?P<trims>-(?=[ \t\r\n]))?")
-# No possessive group around the text: Python 3.11.2, which Debian 12 has, matches it wrongly.
 _COMMENT: Final = re.compile(r"\s?/\*[^*]*\*+(?:[^/*][^*]*\*+)*/(?P<trims>[ \t\r\n]-)?\}\}")
 _TOKEN: Final = re.compile(
     r"""[ \t\r\n]*+(?:

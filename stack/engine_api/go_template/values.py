@@ -4,11 +4,9 @@ Strings are Go's, which are bytes: what is not UTF-8 is kept as ``surrogateescap
 it goes through a template unchanged.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 _ESCAPED: Final = "surrogateescape"
 
@@ -30,7 +28,7 @@ class Record:
     methods: Mapping[str, Callable[[str], Value]] = field(default_factory=dict)
 
 
-Value: TypeAlias = str | int | float | Record | Mapping[str, Any] | Sequence[Any] | None
+type Value = str | int | float | Record | Mapping[str, Any] | Sequence[Any] | None
 """Mappings and sequences hold such values again."""
 
 

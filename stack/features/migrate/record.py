@@ -10,7 +10,7 @@ import fcntl
 import os
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
-from typing import Final, Literal, TypeVar
+from typing import Final, Literal
 
 import msgspec
 
@@ -30,7 +30,6 @@ FORMAT: Final = 2
 
 _PRIVATE: Final = 0o700
 
-T = TypeVar("T")
 
 Phase = Literal[
     "preparing", "switching", "migrated", "returning", "returned", "starting", "finishing"
@@ -115,7 +114,7 @@ def decode_record(text: str, place: str) -> Record:
     return decode_numbered(text, place, Record, FORMAT)
 
 
-def decode_numbered(text: str, place: str, kind: type[T], newest_format: int) -> T:
+def decode_numbered[T](text: str, place: str, kind: type[T], newest_format: int) -> T:
     """Return what a file in `RECORDS` holds, with the errors of `decode_record`."""
     try:
         number = msgspec.json.decode(text, type=_Numbered).format

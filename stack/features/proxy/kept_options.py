@@ -43,7 +43,7 @@ def earlier_options(
         return ProxyOptions()
     try:
         return _options_of(client, service["Spec"])
-    except (LookupError, ValueError, TypeError):
+    except LookupError, ValueError, TypeError:
         raise StackError(
             f"cannot read the earlier options from service {SERVICE}, as it was changed by hand: "
             f"give all options, and add --reset {ALL}"

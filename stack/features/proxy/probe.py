@@ -181,5 +181,5 @@ def _ask(address: str, name: str, method: str, path: str, *, port: int) -> _Resp
             text = response.getheader("Proxy-Status", body)
             location = response.getheader("Location", "").replace(":443/", "/", 1)
             return _Response(response.status, text, location)
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return _Response()

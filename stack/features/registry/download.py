@@ -152,5 +152,5 @@ def _reason_of(error: HTTPError) -> str:
         messages = [one.get("message") or one["code"] for one in body.get("errors") or ()]
         text = "; ".join(messages) or body.get("details", "")  # as Docker Hub's logins answer
         return " ".join(text.split())[:_MAX_REASON_CHARACTERS]
-    except (OSError, HTTPException, ValueError, LookupError, AttributeError, TypeError):
+    except OSError, HTTPException, ValueError, LookupError, AttributeError, TypeError:
         return ""

@@ -262,7 +262,7 @@ def _retrying(request: Callable[[], Json]) -> Json:
     while True:
         try:
             return request()
-        except (EngineUnreachable, Unavailable):
+        except EngineUnreachable, Unavailable:
             if time.monotonic() > deadline_s:
                 raise
             time.sleep(_PAUSE_S)

@@ -37,6 +37,6 @@ def _place_and_end(aside: Listed) -> str:
     place = f"{aside['Name']} on {aside['Node']}"
     try:
         end = datetime.fromtimestamp(int(aside["Labels"][KEPT_UNTIL_LABEL]), UTC)
-    except (KeyError, ValueError, OverflowError, OSError):  # a lost node's data is kept for good
+    except KeyError, ValueError, OverflowError, OSError:  # a lost node's data is kept for good
         return place
     return f"{place} until {end:%Y-%m-%d %H:%M} UTC"

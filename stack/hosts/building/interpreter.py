@@ -18,7 +18,7 @@ _TAKEN: Final = re.compile(rf"bin/python{PYTHON}|lib/lib[^/]+\.so\.[\d.]+|lib/py
 _LEFT_OUT: Final = re.compile(
     rf"lib/libpython.*|.*/__pycache__/.*|.*\.orig|lib/python{PYTHON}/("
     r"(test|idlelib|tkinter|turtledemo|ensurepip|pydoc_data|sqlite3|curses|site-packages|config-.*)/.*"
-    r"|lib-dynload/(_test|_xx|xx|_ctypes_test|_tkinter|_sqlite3|_curses|readline|_uuid).*)"
+    r"|lib-dynload/(_test|_xx|xx|_ctypes_test|_tkinter|_sqlite3|_curses|readline|_uuid|_zstd).*)"
 )
 _HOST_PATHS: Final = {b"/ssl/certs": b"/etc/ssl/certs", b"/ssl/cert.pem": b"/etc/ssl/cert.pem"}
 """OpenSSL trusts the host's authorities. It does not read the host's settings, which are written
@@ -75,13 +75,10 @@ def interpreter_files(architecture: str, cache: Path) -> Tree:
 
 def _conda_files(package: bytes) -> Tree:
     """Return the files of a .conda package, which is a zip file of two tar archives."""
-    import zstandard  # the packages for hosts lack it
-
     tree = {}
     parts = (file for name, file in unzipped(package).items() if name.endswith(".tar.zst"))
     for part in parts:
-        plain = zstandard.open(io.BytesIO(part.content)).read()
-        with tarfile.open(fileobj=io.BytesIO(plain)) as inner:
+        with tarfile.open(fileobj=io.BytesIO(part.content)) as inner:
             for member in inner:
                 if member.issym():
                     tree[member.name] = File(target=member.linkname)

@@ -18,7 +18,7 @@ from stack.hosts.building.target import NEWEST_GLIBC_MINOR, PYTHON, SITE_PACKAGE
 from stack.hosts.building.tool_calls import run
 from stack.hosts.building.uv_index import index_of_files, index_of_variables
 
-_ONLY_FOR_BUILDING: Final = ("packaging", "pip", "zstandard")
+_ONLY_FOR_BUILDING: Final = ("packaging", "pip")
 """Hosts do without these libraries, as a client that runs from a package copies that package."""
 
 _OLDEST_GLIBC_MINOR: Final = 5

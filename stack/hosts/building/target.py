@@ -16,7 +16,7 @@ ARCHITECTURES: Final = {
 }
 """The keys are the kernel's names."""
 
-PYTHON: Final = "3.13"
+PYTHON: Final = "3.15"
 
 NEWEST_GLIBC_MINOR: Final = 28
 """Wheels that need more than glibc 2.28 (Debian 10, Ubuntu 20.04, RHEL 8) are not taken."""

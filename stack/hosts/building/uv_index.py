@@ -31,7 +31,7 @@ def index_of_files() -> str:
             defaults += [one["url"] for one in settings.get("index", ()) if one.get("default")]
         except (OSError, ValueError) as error:
             raise BuildError(f"{path}: {error}") from None
-        except (AttributeError, KeyError, TypeError):
+        except AttributeError, KeyError, TypeError:
             raise BuildError(f"{path}: index: expected [[index]] tables with a url") from None
         urls.append(settings.get("index-url"))
     return str(next(filter(None, [*defaults, *urls]), ""))

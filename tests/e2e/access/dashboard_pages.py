@@ -1,7 +1,5 @@
 """Opens the dashboard of a manager."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

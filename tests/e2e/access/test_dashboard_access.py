@@ -3,8 +3,6 @@
 What it looks like is tried in `tests/e2e/managers/test_dashboard.py`.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The everyday commands with a remote token: each works, or is refused before it changes anything."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Deploy tokens with both clients, over TLS without a certificate, on real engines."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ The function of a party tries the rights in its row. General statements are cove
 which tests/architecture/test_trust.py names. `pytest tests/e2e/access/test_trust.py` prints the counts.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import re

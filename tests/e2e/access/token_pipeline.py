@@ -1,7 +1,5 @@
 """A pipeline that reaches a manager with a deploy token."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from pathlib import Path

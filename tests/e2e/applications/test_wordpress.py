@@ -1,7 +1,5 @@
 """WordPress with MariaDB, protected by nothing but the block at the top of its compose file."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from functools import partial

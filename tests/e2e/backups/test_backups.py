@@ -1,7 +1,5 @@
 """Volumes get backups on other nodes; `scripts/soak backups` has more faults."""
 
-from __future__ import annotations
-
 import hashlib
 import random
 import shutil

@@ -1,7 +1,5 @@
 """The backup before a deployment, with the other ways to deploy and after the loss of a node."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """On XFS, backups of a large file that is being written show one moment, and a restore has it."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 

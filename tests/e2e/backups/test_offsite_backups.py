@@ -1,7 +1,5 @@
 """A cluster with backups in an S3 bucket is destroyed, and comes back on other hosts."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

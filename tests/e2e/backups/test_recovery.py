@@ -1,7 +1,5 @@
 """Services come back from backups when their node is lost; see `scripts/soak recovery`."""
 
-from __future__ import annotations
-
 import json
 import re
 import signal

@@ -1,7 +1,5 @@
 """Restore tests read all files of a backup, and start its service on a clone."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any

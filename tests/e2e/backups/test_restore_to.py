@@ -1,7 +1,5 @@
 """`stack backup restore --to-volume` fills staging from production's backups, which it leaves alone."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """A cluster of one node can undo a release with its data, and gets real backups with a second."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

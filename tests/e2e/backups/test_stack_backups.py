@@ -1,7 +1,5 @@
 """One block protects all storage of a stack: through a release, a restore and a lost node."""
 
-from __future__ import annotations
-
 import pytest
 
 from stack.engine_api.anonymous_volumes import anonymous_name

@@ -1,7 +1,5 @@
 """Third-party tools against a manager's socket, as `scripts/fetch-test-tools` installs them."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Docker's own clients work against a manager's socket, and get clear errors from a worker."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Iterator

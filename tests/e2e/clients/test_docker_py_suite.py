@@ -1,7 +1,5 @@
 """The swarm part of docker-py's own integration tests, unmodified, against a host's socket."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

@@ -6,8 +6,6 @@ status of each answer, and the members that all answers to it had.  The first pa
 single manager, the rest on a follower of three managers.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

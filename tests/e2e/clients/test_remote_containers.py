@@ -1,7 +1,5 @@
 """Docker's client enters tasks on other nodes through any manager."""
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import json

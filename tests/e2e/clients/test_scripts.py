@@ -4,8 +4,6 @@ These tests hold the promise of docs/reference/compatibility.md. If one fails, a
 too, so change the product and not the test. Only the tests of advice, at the end, read wording.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import re

@@ -1,7 +1,5 @@
 """Both clients reach a manager through a real SSH server."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Callable, Iterator

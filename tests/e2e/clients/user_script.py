@@ -1,7 +1,5 @@
 """Runs the installed `stack` as a script does: without a terminal, and with nobody to answer it."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

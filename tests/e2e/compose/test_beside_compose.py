@@ -1,7 +1,5 @@
 """A deployment is rehearsed while the real Compose runs the project, and follows its end."""
 
-from __future__ import annotations
-
 from tools.lab.cluster import MANAGER, Cluster, wait_for
 from tools.lab.programs import tool
 from tools.workloads.checkouts import AT_ONCE, Checkout

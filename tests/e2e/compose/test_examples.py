@@ -1,7 +1,5 @@
 """The other compose examples are deployed, with settings that need the extension label."""
 
-from __future__ import annotations
-
 import json
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """The top-level ``jobs`` of a compose file run by hand and on schedule, and never at a deployment."""
 
-from __future__ import annotations
-
 import pytest
 
 from tools.lab.cluster import Cluster, lean, wait_for

@@ -1,7 +1,5 @@
 """Reads the recipes of docs/reference/databases.md."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

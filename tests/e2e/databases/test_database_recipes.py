@@ -1,7 +1,5 @@
 """The recipes of docs/reference/databases.md bring back all rows of real databases, or fail."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from collections.abc import Iterator

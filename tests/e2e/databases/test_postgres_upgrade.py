@@ -1,7 +1,5 @@
 """The recipe in docs/reference/databases.md takes a real PostgreSQL from 15 to 17, and back."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

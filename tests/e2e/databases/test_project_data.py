@@ -1,7 +1,5 @@
 """Real databases keep their data in a project's paths and in the volumes of their images."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 Its named volume is mounted one level too high, so all its rows are in an anonymous volume.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import signal

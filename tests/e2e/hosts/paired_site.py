@@ -3,8 +3,6 @@
 It has PostgreSQL, an image that was built on the first host, a secret and a domain.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

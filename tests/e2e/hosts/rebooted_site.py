@@ -1,7 +1,5 @@
 """A site on hosts with systemd and sshd, and its visitors, for the tests of `stack node reboot`."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -4,8 +4,6 @@ Each test begins where the one before has ended. The daemons and the laptop's co
 clock, which a test moves forward.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ logins of h2 have zsh, and h3 has a Docker Engine already. The laptop's client i
 wheel.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import platform

@@ -4,8 +4,6 @@ The clusters have autolock, and the laptop's commands go through h1. The tests o
 site, and leave it working.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ Each test begins where the one before has ended. The cases of data and of interr
 `tests/simulation/test_node_replacement.py`.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ The last two tests recover without a second manager: from a worker's backups, an
 With `-s`, the lines that begin with MEASURED have the figures of the guide's table.
 """
 
-from __future__ import annotations
-
 import shutil
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The image on which the tests build others."""
 
-from __future__ import annotations
-
 import io
 import os
 import tarfile

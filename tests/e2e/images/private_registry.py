@@ -1,7 +1,5 @@
 """A private registry with an image, to which Docker's client has logged in."""
 
-from __future__ import annotations
-
 import contextlib
 import tempfile
 from collections.abc import Iterator

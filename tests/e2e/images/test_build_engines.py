@@ -1,7 +1,5 @@
 """Engines that cannot reach the client build too: in another namespace, over ssh, and on a node."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """The order, options and platforms of builds, with real builders and beside Docker Compose."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -5,8 +5,6 @@ The rule in docs/reference/images.md differs from Compose in two cases. No step 
 next ``up`` deploys what was built for one command: `Compose.run_with_build` undoes that.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Which image a deployment takes after a rollback, after ``stack run``, and in a pipeline."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A node that lacks room removes what the cluster has brought and does not need, and nothing else."""
 
-from __future__ import annotations
-
 import io
 import os
 import tarfile

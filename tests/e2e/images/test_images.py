@@ -1,7 +1,5 @@
 """Images that are built on one machine and run on all, without a registry."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from subprocess import CompletedProcess

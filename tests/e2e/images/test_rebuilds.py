@@ -1,7 +1,5 @@
 """A push of web code from a fresh engine restarts no database, or says how to avoid that."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from collections.abc import Iterator

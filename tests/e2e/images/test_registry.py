@@ -1,7 +1,5 @@
 """A private registry: nodes pull with the client's credentials, which are never shown."""
 
-from __future__ import annotations
-
 import base64
 import json
 from pathlib import Path

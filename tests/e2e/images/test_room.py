@@ -1,7 +1,5 @@
 """Images go only where they fit, and tasks only to volumes that are what they ask for."""
 
-from __future__ import annotations
-
 import io
 import json
 import os

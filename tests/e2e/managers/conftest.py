@@ -1,7 +1,5 @@
 """Five hosts with one cluster of three managers and two workers, repaired before each test."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path

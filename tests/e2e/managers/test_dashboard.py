@@ -3,8 +3,6 @@
 All tests share one cluster, one stack, one browser and mostly one page.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -1,7 +1,5 @@
 """A pipeline with a remote token undoes a release of real databases, together with their data."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

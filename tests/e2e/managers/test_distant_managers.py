@@ -1,7 +1,5 @@
 """Managers in distant data centers: 10 Mbit/s, and 200 ms round-trip time."""
 
-from __future__ import annotations
-
 import base64
 import os
 from concurrent.futures import ThreadPoolExecutor

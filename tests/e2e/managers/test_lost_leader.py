@@ -1,7 +1,5 @@
 """The leader's host is lost together with the proxy and the data of a service."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Managers that are killed, suspended or disconnected: no acknowledged write is lost."""
 
-from __future__ import annotations
-
 import json
 import re
 from concurrent.futures import ThreadPoolExecutor

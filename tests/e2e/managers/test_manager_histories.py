@@ -1,7 +1,5 @@
 """Histories of clients under random faults are linearizable."""
 
-from __future__ import annotations
-
 from tools.lab.manager_group import ManagerGroup
 from tools.soak.chaos import Schedule
 from tools.support.linearizability import check

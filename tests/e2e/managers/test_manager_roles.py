@@ -1,7 +1,5 @@
 """Managers join, leave and change their roles while the cluster runs."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Real leaders are killed at the moment of a run."""
 
-from __future__ import annotations
-
 import os
 import random
 import time

@@ -1,7 +1,5 @@
 """Colleagues get access from laptops of their own, work under their names, and are locked out."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Deploy tokens are accepted by every manager, and refused everywhere once removed."""
 
-from __future__ import annotations
-
 import json
 
 from tools.lab.cluster import idle

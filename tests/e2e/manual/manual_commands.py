@@ -1,7 +1,5 @@
 """The commands of the manual that the tests type, with what each must print."""
 
-from __future__ import annotations
-
 from tests.support.typed_commands import DEPLOY_GUIDE, INSTALL, README, Typed
 
 AUTOLOCK = "docs/reference/autolock.md"

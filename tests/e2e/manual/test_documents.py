@@ -1,7 +1,5 @@
 """Commands and pipelines from the documents are run as they are written."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import io

@@ -1,7 +1,5 @@
 """The commands of README.md, the guide to deploying and the operations pages, typed in order."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

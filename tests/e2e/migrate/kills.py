@@ -1,7 +1,5 @@
 """Kills `stack migrate` when one of its phases begins."""
 
-from __future__ import annotations
-
 import os
 import signal
 import time

@@ -4,8 +4,6 @@ It has PostgreSQL on h1, and two web replicas with a secret, a config and an ima
 registry. The lab's kernel may lack IPVS, so the services use `dnsrr` and a port in host mode.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A real Docker Swarm becomes a cluster node by node, by the commands of the manual's page."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import time

@@ -4,8 +4,6 @@ The real nginx is the front proxy. The companion is a script that finds it throu
 in the order of acme-companion: by a label, or else by the name in its variable.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 

@@ -6,8 +6,6 @@ enough to be migrated many times. The market is a group of projects behind nginx
 also runs without the others. `scripts/soak migrate` runs these tests on both engines.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

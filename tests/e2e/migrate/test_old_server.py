@@ -3,8 +3,6 @@
 The project is written as tutorials write it: named volumes, and four relative mounts without `:ro`.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Iterator
 from dataclasses import replace

@@ -3,8 +3,6 @@
 The user needs sudo, the directory has a space, and the network is external with a fixed address.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from stack.features.proxy.rules import IMAGE as CADDY

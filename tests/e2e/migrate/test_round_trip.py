@@ -1,7 +1,5 @@
 """A group of projects is migrated, returns to Compose with `--to-compose`, and is migrated again."""
 
-from __future__ import annotations
-
 import pytest
 
 from tools.lab.systemd_host import SYSTEMD

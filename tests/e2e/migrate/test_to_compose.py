@@ -4,8 +4,6 @@ Each test begins where the last has ended. The server h1 is a worker, and has ne
 the project's files.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """A server with WordPress, a static site and Traefik becomes three servers, by printed commands."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -1,7 +1,5 @@
 """A webhook outside the cluster gets the test message, and then the alert about a real problem."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.e2e.monitoring.webhooks import webhook_of

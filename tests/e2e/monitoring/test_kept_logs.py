@@ -1,7 +1,5 @@
 """Logs are limited, outlive their containers, and are read by those who may read them."""
 
-from __future__ import annotations
-
 import stat
 import subprocess
 import time

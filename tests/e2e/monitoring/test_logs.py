@@ -1,7 +1,5 @@
 """Logs of containers on any host are read through the manager."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager

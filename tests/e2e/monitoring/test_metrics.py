@@ -1,7 +1,5 @@
 """Prometheus discovers and scrapes every node, and dashboards have data."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

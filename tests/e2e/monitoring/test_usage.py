@@ -1,7 +1,5 @@
 """The usage of tasks and hosts, read from a manager, equals that of each host's engine."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tools.lab.cluster import HOSTS, MANAGER, WORKERS, Cluster, Container, idle, wait_for

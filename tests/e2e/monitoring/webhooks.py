@@ -1,7 +1,5 @@
 """A webhook in the lab that receives a cluster's alerts."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Looks names up from inside containers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from tools.lab.cluster import Cluster, Container, wait_for

@@ -1,7 +1,5 @@
 """Runs containers that belong to no service in the cluster's networks."""
 
-from __future__ import annotations
-
 from tools.lab.cluster import Cluster, Container
 
 IMAGE = "stackyard/hello:1"

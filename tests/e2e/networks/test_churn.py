@@ -1,7 +1,5 @@
 """Names follow tasks that come and go; `scripts/churn` runs the same for longer."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Network settings of containers are applied, and leave the containers reachable."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial

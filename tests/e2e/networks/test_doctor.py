@@ -1,7 +1,5 @@
 """`stack cluster doctor` finds real problems and nothing else; counters of networks are shown."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """A listener between the hosts finds no canary that encrypted networks and their ports carry."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import time

@@ -1,7 +1,5 @@
 """Clusters on hosts that have one family of addresses, and on links of several sizes."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import os

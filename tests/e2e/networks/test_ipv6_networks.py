@@ -1,7 +1,5 @@
 """Networks with IPv6, from the compose file to the containers, on old and new engines."""
 
-from __future__ import annotations
-
 import ipaddress
 import json
 from collections.abc import Iterator

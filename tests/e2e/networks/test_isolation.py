@@ -5,8 +5,6 @@ them, so a datagram counts even if no response could return. In the gate h1 has 
 Docker 20.10.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ipaddress
 import json

@@ -1,7 +1,5 @@
 """No stack answers for the names of another, also where one engine runs the containers of both."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Plain containers join attachable networks on every node, and are known there by name."""
 
-from __future__ import annotations
-
 import subprocess
 from functools import partial
 

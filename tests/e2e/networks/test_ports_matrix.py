@@ -1,7 +1,5 @@
 """The row of published ports in the matrix of networks (docs/testing.md)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 from itertools import product

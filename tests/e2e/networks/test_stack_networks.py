@@ -1,7 +1,5 @@
 """Services of a stack reach each other by name on all hosts."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from functools import partial

@@ -1,7 +1,5 @@
 """Tells whether the key of a node is locked on its disk."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

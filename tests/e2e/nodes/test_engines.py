@@ -1,7 +1,5 @@
 """Clusters whose nodes have different releases of Docker, and engines that are upgraded."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import tempfile

@@ -1,7 +1,5 @@
 """Failed containers, daemons and hosts are replaced, without duplicates or lost writes."""
 
-from __future__ import annotations
-
 import random
 import signal
 import threading

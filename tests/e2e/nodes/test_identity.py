@@ -1,7 +1,5 @@
 """Certificates and keys of a running cluster: root rotation, locked managers and backups."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Iterator
 from functools import partial

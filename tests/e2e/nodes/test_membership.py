@@ -1,7 +1,5 @@
 """Hosts join the cluster with a token, leave it, and join again."""
 
-from __future__ import annotations
-
 from tests.e2e.conftest import Measure
 from tools.lab.cluster import HOSTS, MANAGER, WORKERS, Cluster, lean, wait_for
 

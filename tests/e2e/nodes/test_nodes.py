@@ -1,7 +1,5 @@
 """Nodes are drained and paused, and tasks placed by labels, constraints and resources."""
 
-from __future__ import annotations
-
 from tests.e2e.conftest import Measure
 from tools.lab.cluster import Cluster, idle, lean, wait_for
 

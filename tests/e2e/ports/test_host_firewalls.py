@@ -1,7 +1,5 @@
 """The guard and the doctor compare ports with the real ufw and firewalld, as an outsider does."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Networks close a file's ports to the outside as they do under Compose, but not its domains."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Who reaches published ports, in both modes and IP versions, and whom the server sees."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 from itertools import product

@@ -1,7 +1,5 @@
 """A deployment reports a port of the hosts that is in use."""
 
-from __future__ import annotations
-
 from tools.lab.cluster import Cluster, idle
 
 WEB = {**idle(replicas=3), "ports": [{"target": 8080, "published": 8080, "mode": "host"}]}

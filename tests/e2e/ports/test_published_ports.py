@@ -1,7 +1,5 @@
 """Ingress ports: every node accepts connections, and the server sees the client's address."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections import Counter

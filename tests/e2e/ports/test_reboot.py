@@ -1,7 +1,5 @@
 """All hosts lose power: tasks, names and published ports return, and no other port is open."""
 
-from __future__ import annotations
-
 from tools.lab.cluster import HOSTS, Cluster, wait_for
 from tools.lab.host import Host, in_parallel
 from tools.workloads.probe_service import PORT, PROBE, probe, unchecked_server

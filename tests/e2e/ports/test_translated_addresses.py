@@ -4,8 +4,6 @@ The lab's switch is made a router between two hosts. It leads an address of its 
 (1:1 NAT), and nothing else from one to the other.
 """
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Previews beside production, on three managers with the reverse proxy."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 import shlex

@@ -1,7 +1,5 @@
 """A preview gets neither production's credentials, nor its guarded ports, nor its share of a node."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from pathlib import Path

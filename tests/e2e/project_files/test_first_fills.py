@@ -1,7 +1,5 @@
 """Large paths of a project reach their volumes from a machine that is no node, whole and once."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

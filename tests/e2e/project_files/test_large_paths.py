@@ -1,7 +1,5 @@
 """Paths that are too large for a secret follow the same rules as small ones, also with a token."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

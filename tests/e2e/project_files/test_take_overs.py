@@ -1,7 +1,5 @@
 """A directory of a node becomes a volume in place, and is the data or visibly outdated."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

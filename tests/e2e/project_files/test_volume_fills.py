@@ -1,7 +1,5 @@
 """Writable paths of a project follow its edits on both engines, and keep what containers write."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

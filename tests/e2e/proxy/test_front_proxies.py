@@ -1,7 +1,5 @@
 """The real Traefik on the socket of one engine, with sites of another stack behind it."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from functools import partial

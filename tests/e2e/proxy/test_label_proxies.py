@@ -4,8 +4,6 @@ The lab has no registry, so each proxy runs in the test image. Traefik is the re
 caddy-docker-proxy only Caddy is: see client_scripts/caddy_labels.py.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The reverse proxy serves domains over HTTPS, with a real Caddy and a real ACME server."""
 
-from __future__ import annotations
-
 import shlex
 import subprocess
 from collections.abc import Callable, Iterator

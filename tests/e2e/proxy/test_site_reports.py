@@ -1,7 +1,5 @@
 """All reports show the same state of a site whose container runs but does not serve."""
 
-from __future__ import annotations
-
 import json
 
 from tools.lab.cluster import Cluster, idle, lean, wait_for

@@ -1,7 +1,5 @@
 """A compose service that runs on a schedule."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tools.lab.cluster import lean

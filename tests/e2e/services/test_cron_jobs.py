@@ -1,7 +1,5 @@
 """Services that run at their times, as their users see them."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

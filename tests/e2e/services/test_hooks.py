@@ -3,8 +3,6 @@
 The hosts have Docker 28 and 20.10 in turn.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Jobs of Docker's client on three hosts."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tools.lab.cluster import HOSTS, Cluster, wait_for

@@ -1,7 +1,5 @@
 """Secrets and configs rotate after an edit, also with Docker's client."""
 
-from __future__ import annotations
-
 import base64
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Secrets and configs are given only to their tasks, and only in memory."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Every member of a service's spec that is visible in a container, on a real engine."""
 
-from __future__ import annotations
-
 import base64
 import json
 from functools import reduce

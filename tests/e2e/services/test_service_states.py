@@ -1,7 +1,5 @@
 """What commands say of one-shots, health checks and failed updates, on three hosts."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Rolling updates, failures and rollbacks with Docker's client, on three hosts."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 from datetime import datetime, timedelta

@@ -1,7 +1,5 @@
 """`depends_on` and migrations decide the order of first deployments, updates and removals."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.support.host_firewalls import restart_engine

@@ -1,7 +1,5 @@
 """Compose files become containers on three hosts, and are updated when the file changes."""
 
-from __future__ import annotations
-
 import json
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """`stack deploy` ends with the exit code and reason that pipelines rely on."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from typing import Any

@@ -3,8 +3,6 @@
 Each way is a stack of its own, and all are released side by side in one cluster.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Callable, Iterator

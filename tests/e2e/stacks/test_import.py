@@ -1,7 +1,5 @@
 """A stack that another client deployed is exported as compose files and deployed unchanged."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tools.lab.cluster import Cluster

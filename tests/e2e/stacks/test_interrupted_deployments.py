@@ -1,7 +1,5 @@
 """Deployments interrupted by a killed client, leader or worker can be explained and repeated."""
 
-from __future__ import annotations
-
 import json
 import random
 import signal

@@ -1,7 +1,5 @@
 """Repeated deployments, plans, rotation and pruning on real engines, without leaking secrets."""
 
-from __future__ import annotations
-
 import base64
 import json
 import random

@@ -1,7 +1,5 @@
 """Stacks have revisions, rollbacks, atomic deployments and locks."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

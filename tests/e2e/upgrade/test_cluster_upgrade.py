@@ -3,8 +3,6 @@
 The tests share one cluster, and each begins where the one before has ended.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import json

@@ -1,7 +1,5 @@
 """What the last release has set up keeps working while its nodes are upgraded one by one."""
 
-from __future__ import annotations
-
 import signal
 import threading
 from collections.abc import Iterator, Sequence

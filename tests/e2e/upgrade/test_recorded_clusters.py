@@ -4,8 +4,6 @@ The hosts have no images, so only the service with a pushed image starts. Their 
 of the recording, as its certificates, logs and backups have expired since, or will.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import signal

@@ -1,7 +1,5 @@
 """Anonymous volumes keep their data as in Compose, until a command is told to discard it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from stack.engine_api.anonymous_volumes import anonymous_name

@@ -1,7 +1,5 @@
 """The engine sees no pause, and whatever happens during one, it ends and tears no snapshot."""
 
-from __future__ import annotations
-
 import contextlib
 import threading
 from concurrent.futures import ThreadPoolExecutor

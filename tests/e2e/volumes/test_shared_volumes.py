@@ -1,7 +1,5 @@
 """Replicas on a shared volume run on one node, are updated without a gap, and move together."""
 
-from __future__ import annotations
-
 from tools.lab.cluster import HOSTS, Cluster, lean, wait_for
 
 

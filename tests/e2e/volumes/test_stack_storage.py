@@ -1,7 +1,5 @@
 """Deployments keep one writer on a volume, say where data is missing, and update shared ones."""
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Services that share storage run on one node, and stay there, in a project made for Compose."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Data stays with its service when that moves; `scripts/soak volumes` does the same for longer."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Three hosts with network processes, the containers of two stacks, and a client, for all tests."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path

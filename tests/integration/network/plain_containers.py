@@ -1,7 +1,5 @@
 """Runs a container on the engine's own bridge."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 

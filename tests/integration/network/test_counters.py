@@ -1,7 +1,5 @@
 """The counters on each node: connections, traffic and DNS queries."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tools.workloads.data_plane import PORT, DataPlane

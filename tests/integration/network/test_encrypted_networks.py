@@ -1,7 +1,5 @@
 """Encrypted networks carry packets of their members only, and only inside WireGuard."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from functools import partial

@@ -1,7 +1,5 @@
 """Hand-written rules of iptables and nftables, loaded into a namespace and compared with a port."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

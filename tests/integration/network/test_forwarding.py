@@ -1,7 +1,5 @@
 """What a host forwards: published ports and traffic of its containers, nothing for neighbors."""
 
-from __future__ import annotations
-
 import contextlib
 import signal
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Published ports over IPv6, for servers that listen on IPv4 only, and ports with allowed sources."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """What is left of the networks after a node has left its cluster, and after `stackd uninstall`."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 from pathlib import Path

@@ -4,8 +4,6 @@ The test itself is the clients, on h3, and the server of the stack `greedy`, in 
 `modest` has web.2.
 """
 
-from __future__ import annotations
-
 import contextlib
 import resource
 import select

@@ -1,7 +1,5 @@
 """Published ports on hosts whose links carry more or less than 1500 bytes."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 from collections.abc import Iterator

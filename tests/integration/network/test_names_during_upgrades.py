@@ -1,7 +1,5 @@
 """Containers resolve names while `stackd install` restarts `stack-netd`, however long that takes."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """The data plane of one node in namespaces of its own, without an engine or other nodes."""
 
-from __future__ import annotations
-
 import ctypes
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The owner's rules in DOCKER-USER judge published ports as they judge those of the engine."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Iterator
 

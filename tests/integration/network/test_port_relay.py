@@ -1,7 +1,5 @@
 """The limits of the relay, with clients and a server in one namespace of their own."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import select

@@ -1,7 +1,5 @@
 """The commands of the orchestrator's scenarios, spoken to a cluster in virtual time."""
 
-from __future__ import annotations
-
 import json
 
 from cluster.errors import ClusterError

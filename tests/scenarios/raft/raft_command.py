@@ -4,8 +4,6 @@ scripts/raft-scenario FILE            prints commands and what they do now
 scripts/raft-scenario --check FILE    prints nothing, and fails if the file's output differs
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from pathlib import Path

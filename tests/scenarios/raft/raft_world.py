@@ -18,8 +18,6 @@ log ID   status ID   messages
 silent / loud          print nothing / everything
 """
 
-from __future__ import annotations
-
 import dataclasses
 
 import msgspec

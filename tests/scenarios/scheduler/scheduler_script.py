@@ -1,7 +1,5 @@
 """The commands of the scheduler's scenarios: nodes, groups of pending tasks, passes."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 
 from cluster.model.tasks.task import Task

@@ -1,7 +1,5 @@
 """A fake Engine API with stacks, whose deployments end as a test demands."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

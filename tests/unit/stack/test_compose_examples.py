@@ -1,7 +1,5 @@
 """The compose examples load without errors and mean what their pages describe."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Scenario files are parsed, compared and rewritten."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The linearizability checker, with histories made from a known order and with wrong results."""
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import math

@@ -1,7 +1,5 @@
 """Output and exit codes of `scripts/check`."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

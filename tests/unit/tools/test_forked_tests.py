@@ -1,7 +1,5 @@
 """Tests in forked processes have the same results as in one, and a dead process is a failure."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """MkDocs builds a small manual with the project's settings; `scripts/check` builds the real one."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Which tests run again, and which count as failed or unstable."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

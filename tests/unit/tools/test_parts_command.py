@@ -1,7 +1,5 @@
 """Which parts and tests `scripts/test` runs, and what it says of their durations."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from threading import Event
 

@@ -1,7 +1,5 @@
 """Seeds are fixed by default, and a search finds other cases and says how to repeat them."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

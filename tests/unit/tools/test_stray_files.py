@@ -1,7 +1,5 @@
 """What `scripts/test` holds against a run: files on the machine, and missing tools."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

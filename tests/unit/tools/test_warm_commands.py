@@ -1,7 +1,5 @@
 """A forked `stack` behaves as the installed program does."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import subprocess

@@ -111,7 +111,7 @@ class Repositories:
             return
         try:
             await Restic(setting.for_node(name), self._state_dir.tasks).open()
-        except (NotFound, Unauthenticated):
+        except NotFound, Unauthenticated:
             await self.restic(setting.destination, CLUSTER).open()  # a share may not be mounted
             restic = self.restic(setting.destination, name)
             await restic.create()

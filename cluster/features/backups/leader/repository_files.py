@@ -6,7 +6,7 @@ import secrets
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import IO, Final, Protocol, TypeVar
+from typing import IO, Final, Protocol
 
 import aiohttp
 
@@ -18,7 +18,6 @@ from cluster.features.volumes.node.files import in_thread
 from cluster.model.volumes.offsite import Destination
 from cluster.system.durable_files import TEMPORARY_SUFFIX, replace_file
 
-T = TypeVar("T")
 _SFTP: Final = re.compile(r"sftp:(?://(?P<authority>[^/]+)/|(?P<login>.+):)(?P<path>.+)")
 """restic's two forms: sftp://USER@HOST:PORT/PATH and sftp:USER@HOST:PATH."""
 
@@ -84,7 +83,7 @@ class _Directory:
 
         await self._at(path, create)
 
-    async def _at(self, path: str, work: Callable[[Path], T]) -> T:
+    async def _at[T](self, path: str, work: Callable[[Path], T]) -> T:
         """Call `work` in a thread, with the place of `path` below the opened repository."""
 
         def confined() -> T:

@@ -71,7 +71,7 @@ class Turns:
         self.failovers = Queue(store, _FAILOVERS)
         self._tests_by_node: dict[NodeId, Queue] = {}
 
-    def tests_on(self, node: Node) -> "Queue":
+    def tests_on(self, node: Node) -> Queue:
         """Return the queue of the restore tests that start a container on a node."""
         limits = _TESTS_ON_NODE._replace(place=f"node {node.shown_name}")
         return self._tests_by_node.setdefault(node.id, Queue(self._store, limits))

@@ -103,7 +103,7 @@ def read_listing(path: Path) -> Listing:
     """Return the list in a file; an empty one if that is missing or damaged."""
     try:
         return msgspec.msgpack.decode(path.read_bytes(), type=Listing)
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return Listing({}, {}, 0)
 
 

@@ -17,7 +17,7 @@ def last_run(top: Path) -> int:
     """Return the number, 0 if there is none."""
     try:
         return int(top.with_name(_FILE).read_text())
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return 0
 
 

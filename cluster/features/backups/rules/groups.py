@@ -86,7 +86,7 @@ class BackupGroup(NamedTuple):
         """The number of earlier days of which a backup is kept."""
         return max(desired.policy.keep_days for desired in self.members.values())
 
-    def only(self, names: Collection[str]) -> "BackupGroup":
+    def only(self, names: Collection[str]) -> BackupGroup:
         """Return the part of the group that has these volumes."""
         return BackupGroup({name: one for name, one in self.members.items() if name in names})
 

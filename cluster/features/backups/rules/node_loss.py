@@ -150,12 +150,12 @@ class LossForecast:
         tasks = (task for task in self._state.tasks_of_node(node.id) if task.is_active)
         return any(self._serving_on[task.service_id] <= {node.id} for task in tasks)
 
-    def _loss_of(self, node: Node) -> "_Loss":
+    def _loss_of(self, node: Node) -> _Loss:
         trial = self._trials.lose(node)
         fates = lost_data.fates(self._state, trial, self._paths, self._now)
         return _Loss(self._state, trial, {fate.storage: fate for fate in fates})
 
-    def _services(self, loss: "_Loss") -> list[Effect]:
+    def _services(self, loss: _Loss) -> list[Effect]:
         state = self._state
         lost: defaultdict[ServiceId, list[Task]] = defaultdict(list)
         for task in state.tasks_of_node(loss.trial.node.id):

@@ -6,8 +6,6 @@ a series of snapshots, and is identified by the time at which it began. A cluste
 line at the destination has been replaced, and stops writing.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from typing import Any, Final

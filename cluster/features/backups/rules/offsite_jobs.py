@@ -3,8 +3,6 @@
 `offsite` has the destination. A *group* is the volumes that are backed up at one moment.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence, Set
 from typing import Final, NamedTuple
 

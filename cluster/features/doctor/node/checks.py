@@ -9,7 +9,7 @@ import os
 import re
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -35,7 +35,6 @@ from cluster.runtime.clock import Clock
 from cluster.runtime.task_group import TaskGroup
 from stack.engine_api.well_known import SERVICE_ID_LABEL
 
-T = TypeVar("T")
 COUNTERS_TIMEOUT_S: Final = 8.0
 """Less than the leader waits, so that it gets the reason for missing counters."""
 
@@ -149,7 +148,7 @@ async def _diagnose_networks(
     return await _within(NETWORKS_TIMEOUT_S, network_process.diagnose(order))
 
 
-async def _within(timeout_s: float, request: Awaitable[T]) -> tuple[T | None, str]:
+async def _within[T](timeout_s: float, request: Awaitable[T]) -> tuple[T | None, str]:
     """Return the response of stack-netd, or None and why there is none."""
     try:
         async with asyncio.timeout(timeout_s):

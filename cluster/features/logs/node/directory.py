@@ -200,7 +200,7 @@ class LogDirectory:
         try:
             text = (self.path / name / RECORD).read_bytes()
             return msgspec.json.decode(text, type=_Format).format > FORMAT
-        except (OSError, msgspec.DecodeError, UnicodeError):
+        except OSError, msgspec.DecodeError, UnicodeError:
             return False
 
     def _names(self) -> list[str]:

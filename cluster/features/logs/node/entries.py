@@ -65,7 +65,7 @@ def decoded(block: bytes) -> list[Line]:
     """Return the lines of a block, without those that are damaged."""
     try:
         entries = _decoder.decode_lines(block)
-    except (msgspec.DecodeError, UnicodeError):
+    except msgspec.DecodeError, UnicodeError:
         entries = list(filter(None, map(_entry, block.split(b"\n"))))
     return [
         Line(_full_time(entry.time), STDERR if entry.stream == "stderr" else STDOUT, entry.log)
@@ -149,7 +149,7 @@ def _entry(line: bytes) -> _Entry | None:
     for start in (0, max(0, line.rfind(_ENTRY_START))):
         try:
             return _decoder.decode(line[start:])
-        except (msgspec.DecodeError, UnicodeError):
+        except msgspec.DecodeError, UnicodeError:
             continue
     return None
 

@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import ExitStack
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
@@ -37,7 +37,6 @@ from cluster.model.messages.logs import ALL_LINES
 from cluster.model.units import SECOND_NS
 from stack.engine_api.log_search import Line
 
-T = TypeVar("T")
 Send = Callable[[bytes], Awaitable[None]]
 
 MOST_SEARCHES: Final = 16
@@ -186,7 +185,7 @@ class LogSearches:
             await send(msgspec.json.encode(NodePart(source=source, is_damaged=True)))
         return count
 
-    async def _turn(self, work: Callable[[], T]) -> T:
+    async def _turn[T](self, work: Callable[[], T]) -> T:
         """Run `work` in a thread. A cancellation waits for it, as its files are closed next."""
         async with self._threads:
             running = asyncio.get_running_loop().run_in_executor(None, work)

@@ -35,7 +35,7 @@ class RequestCounts(msgspec.Struct):
             if len(self.paths) < MANY_PATHS:
                 self.paths.add(path)
 
-    def add(self, other: "RequestCounts") -> None:
+    def add(self, other: RequestCounts) -> None:
         """Add the requests of another period or proxy."""
         self.total += other.total
         self.failed += other.failed

@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, 
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -54,7 +54,6 @@ _QUIET_NS: Final = 600 * SECOND_NS  # a push without a request for so long has b
 _MOST_PUSHES: Final = 100  # that are followed for one token
 _THREADS: Final = 4
 
-T = TypeVar("T")
 
 _Key = tuple[str, str, str]
 """An image's name, digest and deploy token. So a token's push never replaces an administrator's."""
@@ -138,7 +137,7 @@ class ImageStore:
         """Run a check of the room; if it fails, have the node clean up, and run it again."""
         try:
             await check()
-        except (NoSpace, PermissionDenied):
+        except NoSpace, PermissionDenied:
             await self.room.make_room()
             await check()
 
@@ -187,7 +186,7 @@ class ImageStore:
                     )
             try:
                 state = await self._write_making_room(digest, offset, size, data, token)
-            except (InvalidArgument, NoSpace):  # it was removed
+            except InvalidArgument, NoSpace:  # it was removed
                 self._quota.release((digest,))
                 raise
             if state.received_bytes:
@@ -442,7 +441,7 @@ class ImageStore:
                 ) from error
             self._saved = images
 
-    async def _in_thread(self, work: Callable[..., T], *arguments: object) -> T:
+    async def _in_thread[T](self, work: Callable[..., T], *arguments: object) -> T:
         """Run `work` in a thread, and wait for its end even if cancelled.
 
         A thread cannot be stopped, so the caller must not release a lock before.

@@ -219,7 +219,7 @@ class ImageReplication:
 
     # -- between managers --------------------------------------------------------------------
 
-    async def blob(self, _: NodeIdentity, request: BlobRequest) -> AsyncGenerator[BlobChunk, None]:
+    async def blob(self, _: NodeIdentity, request: BlobRequest) -> AsyncGenerator[BlobChunk]:
         """Stream a blob to a node, which must know its digest.
 
         Raises:

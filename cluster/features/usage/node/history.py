@@ -65,7 +65,7 @@ class UsageHistory:
         self._long_steps = _Ring(_LONG_STEPS)
 
     @classmethod
-    def of(cls, stored: StoredHistory) -> "UsageHistory":
+    def of(cls, stored: StoredHistory) -> UsageHistory:
         """Return the history of which `stored` is a copy.
 
         Raises:
@@ -147,7 +147,7 @@ class UsageHistory:
 class _Buffer:
     """A fixed number of numbers, which can be copied to and from bytes."""
 
-    _numbers: "array[Any]"
+    _numbers: array[Any]
 
     def __bytes__(self) -> bytes:
         return self._numbers.tobytes()

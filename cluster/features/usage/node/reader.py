@@ -5,8 +5,6 @@ The engine is not needed. Files are opened anew each time: kept open they would 
 containers, every 15 s, and occupy 400 descriptors.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Iterable, Mapping
@@ -94,7 +92,7 @@ class UsageReader:
             try:
                 place = self._places.get(container) or self._find(container, now)
                 tasks.append(self._read_task(container, place))
-            except (OSError, ValueError):  # it has ended meanwhile, perhaps during the read
+            except OSError, ValueError:  # it has ended meanwhile, perhaps during the read
                 continue
             places[container] = place
         self._places = places

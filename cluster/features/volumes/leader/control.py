@@ -7,8 +7,6 @@ A *fill* creates a new volume from a client's archive before a deployment. A vol
 are the other volumes that its services need on the same node.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Coroutine, Mapping

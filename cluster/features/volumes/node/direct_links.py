@@ -100,8 +100,7 @@ class DirectLinks:
                 await send(LINKED)
             await self._carry_out_over(link, step, ask)
             await ask(0, is_last=True)
-            if not link.writer.is_closing():  # Python 3.11.2 cannot abort what was closed twice
-                link.writer.close()
+            link.writer.close()
             with contextlib.suppress(OSError):
                 await link.writer.wait_closed()  # the last frame is sent
         finally:

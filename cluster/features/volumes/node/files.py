@@ -13,7 +13,7 @@ import stat
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import BinaryIO, Final, ParamSpec, TypeVar
+from typing import BinaryIO, Final
 
 from cluster.engine.directory_trees import remove_tree
 from cluster.features.volumes.node.confinement import closed_directory, path_of
@@ -31,11 +31,8 @@ _COMMON_DEVICES: Final = frozenset(
 
 _threads = ThreadPoolExecutor(32, "volumes")
 
-T = TypeVar("T")
-P = ParamSpec("P")
 
-
-async def in_thread(work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+async def in_thread[**P, T](work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
     """Do slow work in the volumes' own thread pool; cancelling the caller does not stop it."""
     return await asyncio.shield(asyncio.wrap_future(_threads.submit(work, *args, **kwargs)))
 

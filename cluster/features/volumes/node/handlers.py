@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from cluster.engine.directory_trees import write_out
 from cluster.errors import ClusterError, DiskFull
@@ -14,7 +14,6 @@ from cluster.model.messages.node_step import NodeStep
 from cluster.runtime.log import log
 from cluster.runtime.task_group import run_beside, wait_at_most
 
-S = TypeVar("S", bound=NodeStep)
 Received = AsyncIterator[bytes]
 
 SYNC_PAUSE_S: Final = 0.1
@@ -28,12 +27,14 @@ class Action(NamedTuple):
     handler: Callable[[Any, Received, Send], Awaitable[object]]
 
 
-def plain(kind: type[S], handler: Callable[[S], Awaitable[object]]) -> Action:
+def plain[S: NodeStep](kind: type[S], handler: Callable[[S], Awaitable[object]]) -> Action:
     """Return the action of a handler that needs only its step."""
     return Action(kind, lambda step, _received, _send: handler(step))
 
 
-def streaming(kind: type[S], handler: Callable[[S, Received, Send], Awaitable[object]]) -> Action:
+def streaming[S: NodeStep](
+    kind: type[S], handler: Callable[[S, Received, Send], Awaitable[object]]
+) -> Action:
     """Return the action of a handler that also receives or sends data."""
     return Action(kind, handler)
 

@@ -136,7 +136,7 @@ async def unpack(root: Path, chunks: AsyncIterator[bytes]) -> None:
     """
     archive = ArchiveReader()
 
-    async def content() -> AsyncGenerator[bytes, None]:
+    async def content() -> AsyncGenerator[bytes]:
         async for chunk in chunks:
             yield archive.feed(chunk)
         archive.check()

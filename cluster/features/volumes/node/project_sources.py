@@ -88,6 +88,6 @@ def _tracked_names(checkout: Path, directory: Path) -> set[str] | None:
             timeout=_GIT_TIMEOUT_S,
             check=True,
         )
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return None
     return {Path(path).name for path in os.fsdecode(listed.stdout).split("\0")[:-1]}

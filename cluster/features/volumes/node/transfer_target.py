@@ -9,7 +9,7 @@ import os
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from threading import Lock
-from typing import Any, TypeVar
+from typing import Any
 
 from cluster.engine import volume_directory
 from cluster.engine.directory_trees import exchange, remove_tree, write_out
@@ -47,8 +47,6 @@ from cluster.runtime.task_group import run_beside
 from cluster.system.durable_files import closing_descriptor
 from cluster.system.heap import heap
 from stack.engine_api.host_paths import DIRECTORY_LABEL
-
-T = TypeVar("T")
 
 
 class TransferTarget:
@@ -138,7 +136,7 @@ class TransferTarget:
         await run_beside(write(staged), watch_room(staged.parent, step.volume))
         return staged
 
-    async def change(self, name: str, work: Callable[[], T]) -> T:
+    async def change[T](self, name: str, work: Callable[[], T]) -> T:
         """Do blocking work on a volume's directories, after all earlier work on them has ended."""
 
         def locked() -> T:

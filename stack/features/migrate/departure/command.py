@@ -133,7 +133,7 @@ class ReturnToCompose:
         with roles.as_manager(self._client, self._host, self._node["ID"], self._timeout_s):
             try:
                 run_on_server(self._host, arguments, stacks, set())
-            except (ConnectionLost, RolledBack):
+            except ConnectionLost, RolledBack:
                 raise
             except StackError as error:
                 if record.unended(self._host, stacks):

@@ -33,7 +33,7 @@ def find_front(host: Host, parent: str, services: Sequence[Service]) -> Front | 
             compose = yaml.safe_load(host.run(_READ, posixpath.join(directory, COMPOSE_FILE)))
             entries = compose["services"].items()
             names = [name for name, entry in entries if PROFILE in entry.get("profiles", ())]
-        except (yaml.YAMLError, LookupError, TypeError, AttributeError):
+        except yaml.YAMLError, LookupError, TypeError, AttributeError:
             continue  # its owner has made something else of it
         if names and compose.get("name") == stack and stack not in in_cluster:
             return Front(stack, directory, names[0])

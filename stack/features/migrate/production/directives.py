@@ -13,7 +13,7 @@ class Directive(NamedTuple):
 
     name: str
     arguments: tuple[str, ...] = ()
-    block: "list[Directive] | None" = None
+    block: list[Directive] | None = None
 
 
 def parse_nginx(text: str) -> list[Directive]:

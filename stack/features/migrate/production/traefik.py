@@ -150,7 +150,7 @@ def _parsed(path: str, text: str) -> dict[str, str]:
     try:
         document = tomllib.loads(text) if path.endswith(".toml") else yaml.safe_load(text)
         return dict(_flattened(document, ()))
-    except (ValueError, yaml.YAMLError, RecursionError):
+    except ValueError, yaml.YAMLError, RecursionError:
         return {_UNREADABLE: path}
 
 

@@ -51,7 +51,7 @@ service.remove()
 assert not docker.service.exists(name)
 try:
     docker.service.inspect(name)
-except (NoSuchService, DockerException):
+except NoSuchService, DockerException:
     pass
 else:
     raise AssertionError("a removed service is still there")

@@ -1,7 +1,5 @@
 """Shortens what an agent waits for before it tries again."""
 
-from __future__ import annotations
-
 import pytest
 
 from cluster.agent import node_networks, task_runner, worker

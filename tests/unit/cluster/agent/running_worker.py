@@ -1,7 +1,5 @@
 """Runs a worker with an executor in memory."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager

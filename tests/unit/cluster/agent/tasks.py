@@ -1,7 +1,5 @@
 """Tasks for the tests of the agent."""
 
-from __future__ import annotations
-
 from cluster.model.ids import NodeId, ServiceId, TaskId
 from cluster.model.meta import Meta
 from cluster.model.services.container import ContainerSpec

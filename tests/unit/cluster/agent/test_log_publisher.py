@@ -1,7 +1,5 @@
 """The log publisher of a node: which lines it sends of its tasks' logs, and when it stops."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

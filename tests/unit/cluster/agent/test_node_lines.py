@@ -1,7 +1,5 @@
 """A node tells the manager how a request has ended."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import aclosing

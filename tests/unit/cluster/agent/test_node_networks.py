@@ -1,7 +1,5 @@
 """The agent and its network process: views in order, containers that wait, tasks that drain."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

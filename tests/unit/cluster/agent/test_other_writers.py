@@ -1,7 +1,5 @@
 """A node lets a task wait only for a container that it takes the place of."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Plain containers in networks of the cluster are found, with an engine in memory."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager

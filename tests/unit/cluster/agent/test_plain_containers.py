@@ -1,7 +1,5 @@
 """How a node reports its plain containers in networks, with an engine in memory."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """No stack's volumes keep a node from reporting those of the others."""
 
-from __future__ import annotations
-
 import msgspec
 
 from cluster.agent.volume_reports import within_limit

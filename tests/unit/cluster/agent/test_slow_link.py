@@ -1,7 +1,5 @@
 """An agent keeps its session over a slow link to its manager, over real sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import AsyncIterator

@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 import pytest
 
 from cluster.agent.task_dependencies import TaskDependencies

@@ -1,7 +1,5 @@
 """Hooks run in their order, once, and their failures are those of the task."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

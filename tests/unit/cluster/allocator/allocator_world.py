@@ -1,7 +1,5 @@
 """A state on which tests run the allocator."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

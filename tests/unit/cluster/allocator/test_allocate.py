@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from cluster.allocator.allocate import NEW_TASKS, Allocator

@@ -1,7 +1,5 @@
 """Networks with IPv6: their subnets, named addresses, and nodes that do not know them."""
 
-from __future__ import annotations
-
 import ipaddress
 import json
 from typing import Any

@@ -1,7 +1,5 @@
 """Allocation of addresses, subnets and ports over time, and the errors when none are left."""
 
-from __future__ import annotations
-
 import ipaddress
 import random
 from typing import Any

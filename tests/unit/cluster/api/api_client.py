@@ -1,13 +1,11 @@
 """A client of the server's socket, and what it sends."""
 
-from __future__ import annotations
-
 import io
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import aiohttp
 
@@ -66,11 +64,8 @@ class HeaderClient:
             return answer.status, content
 
 
-C = TypeVar("C", bound=HeaderClient)
-
-
 @asynccontextmanager
-async def cluster_client(
+async def cluster_client[C: HeaderClient](
     kind: type[C], node: MemoryNode, clock: ManualClock, directory: Path
 ) -> AsyncIterator[C]:
     """A client of a manager in memory; the socket of its engine is ``engine.sock`` in `directory`."""

@@ -1,7 +1,5 @@
 """Servers without an engine, and before a small one."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

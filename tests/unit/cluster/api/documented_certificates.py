@@ -1,7 +1,5 @@
 """Makes certificates with the commands of the manual."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A manager that forwards requests to its leader."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator
 
 from cluster.api.local_node import LeaderRequired
@@ -26,7 +24,7 @@ class Follower(MemoryNode):
     async def wait_leader(self) -> bool:
         return False
 
-    async def forward(self, request: ForwardRequest) -> AsyncGenerator[ForwardPart, None]:
+    async def forward(self, request: ForwardRequest) -> AsyncGenerator[ForwardPart]:
         assert self.answer is not None, request
         status, body = self.answer
         yield ForwardPart(status=status, headers=(("Content-Type", "application/json"),))

@@ -1,7 +1,5 @@
 """Recorded responses of a real Docker Swarm, and timestamps parsed from their text."""
 
-from __future__ import annotations
-
 import calendar
 import json
 import time

@@ -1,7 +1,5 @@
 """The first bytes of HTTP/2, and another process that sends them."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

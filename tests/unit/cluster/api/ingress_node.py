@@ -1,7 +1,5 @@
 """A node and the ingress network, for services with published ports."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from tools.support.builders import make_network, make_node

@@ -1,7 +1,5 @@
 """A pipeline with a token for previews."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

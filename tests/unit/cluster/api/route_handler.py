@@ -1,7 +1,5 @@
 """A handler for routes that tests make up."""
 
-from __future__ import annotations
-
 from aiohttp import web
 
 from cluster.api.context import RequestContext

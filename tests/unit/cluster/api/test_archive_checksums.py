@@ -1,7 +1,5 @@
 """Only those who can deploy a stack learn the quick checksums of its archives."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 

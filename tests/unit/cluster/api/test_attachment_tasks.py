@@ -1,7 +1,5 @@
 """Attachment tasks in the API: the places of plain containers in networks."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The audit log at the server: who is recorded with which action, however the request arrived."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """Clients that watch the whole cluster get only what changed since their last response."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

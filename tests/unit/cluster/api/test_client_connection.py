@@ -1,7 +1,5 @@
 """Client connections with a real HTTP server and a small engine: who serves which request."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager

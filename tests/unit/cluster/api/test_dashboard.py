@@ -1,7 +1,5 @@
 """The page's files and its session, as a browser gets them."""
 
-from __future__ import annotations
-
 import gzip
 
 import pytest

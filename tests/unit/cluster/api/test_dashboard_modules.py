@@ -1,7 +1,5 @@
 """Runs the tests of the dashboard's pure modules, which are in `dashboard_modules.mjs`."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Certificates made with the commands of the installation page pass strict verification."""
 
-from __future__ import annotations
-
 import shutil
 import ssl
 import subprocess

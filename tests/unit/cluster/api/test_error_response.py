@@ -1,7 +1,5 @@
 """Large responses, which are sent in parts."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

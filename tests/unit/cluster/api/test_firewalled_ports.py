@@ -1,7 +1,5 @@
 """A new port that a host's firewall closes is refused for every client, and nothing else is."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Requests that a manager forwards to the leader."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """While a stack is deployed, its lease keeps other clients from changing its objects."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """HTTP/2 without TLS, as BuildKit's clients speak it to Docker 29, is relayed to the engine."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

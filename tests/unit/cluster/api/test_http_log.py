@@ -1,7 +1,5 @@
 """What is logged of HTTP errors: never what a client has sent."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

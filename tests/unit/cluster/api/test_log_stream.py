@@ -1,7 +1,5 @@
 """Logs of services and tasks over the API's socket, with lines that the tests supply."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 from collections.abc import AsyncIterator

@@ -4,8 +4,6 @@ Each case is a valid service with one long member.  It is created, changed, show
 token, and described to a node that publishes its ports.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any

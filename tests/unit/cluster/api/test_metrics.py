@@ -1,7 +1,5 @@
 """Scrapes of a node, of a manager, and of one whose engine does not respond."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import ssl

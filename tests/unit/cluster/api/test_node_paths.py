@@ -1,7 +1,5 @@
 """Nodes say which paths they have, and a client finds out whether it runs on one of them."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

@@ -1,7 +1,5 @@
 """The client and stackd name their releases, and stackd refuses a client that is too old."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

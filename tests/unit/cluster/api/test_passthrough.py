@@ -1,7 +1,5 @@
 """Requests that are passed on to an engine, which returns what it received."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

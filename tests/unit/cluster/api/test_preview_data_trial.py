@@ -1,7 +1,5 @@
 """A dry run of a preview says what ``--data-from`` would do, and changes nothing."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """A token for previews deploys and removes them within its limits, and reaches no other stack."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

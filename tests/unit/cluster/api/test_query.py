@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 import pytest
 
 from cluster.api.query import lenient_flag, object_version, read_number, read_timestamp, strict_flag

@@ -1,7 +1,5 @@
 """Requests about the objects of a cluster, to a manager in memory."""
 
-from __future__ import annotations
-
 import base64
 import io
 import json

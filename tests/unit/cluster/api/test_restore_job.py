@@ -1,7 +1,5 @@
 """A restore from an off-site destination is a job, which needs no client to go on."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

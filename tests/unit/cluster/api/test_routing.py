@@ -1,7 +1,5 @@
 """The defaults of a route in the table, and which requests have an effect."""
 
-from __future__ import annotations
-
 import pytest
 
 from cluster.api.routing import NOT_AUDITED, Route, RouteTable

@@ -1,7 +1,5 @@
 """`stack rm` at a real server: how many requests it needs, and what is refused."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -4,8 +4,6 @@ Two managers have the token and its stack "shop". Only one also has the stack "v
 goes to both, and names objects of that stack in its path, its query or its body.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import AsyncIterator, Iterator

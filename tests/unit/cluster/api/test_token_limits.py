@@ -3,8 +3,6 @@
 `test_token_memory` fills those of concurrent requests and connections.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

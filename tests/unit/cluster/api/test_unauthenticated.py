@@ -1,7 +1,5 @@
 """Unauthenticated clients get status 401 first, whatever else is wrong with their request."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import json

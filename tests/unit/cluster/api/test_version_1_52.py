@@ -1,7 +1,5 @@
 """What API 1.52 adds to the swarm part: swap, the addresses of networks, forms of events."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncGenerator
 from pathlib import Path
@@ -76,7 +74,7 @@ async def test_swap_reaches_the_leader_through_another_manager(tmp_path: Path) -
     forwarded: list[ForwardRequest] = []
 
     class Recording(Follower):
-        def forward(self, request: ForwardRequest) -> AsyncGenerator[ForwardPart, None]:
+        def forward(self, request: ForwardRequest) -> AsyncGenerator[ForwardPart]:
             forwarded.append(request)
             return super().forward(request)
 

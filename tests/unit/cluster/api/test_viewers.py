@@ -1,7 +1,5 @@
 """The page and read-only tokens see the whole cluster without secret values, and change little."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Iterable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Docker's client prunes the volumes of a node's engine, but never the cluster's data."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from pathlib import Path

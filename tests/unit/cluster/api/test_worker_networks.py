@@ -1,7 +1,5 @@
 """The cluster's networks on a worker, whose engine has networks that stand for them."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

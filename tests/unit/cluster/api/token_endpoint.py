@@ -1,7 +1,5 @@
 """A TCP address of the API that accepts tokens."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

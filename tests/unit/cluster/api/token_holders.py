@@ -1,7 +1,5 @@
 """The holders of two deploy tokens for one manager."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

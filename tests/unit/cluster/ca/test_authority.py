@@ -1,7 +1,5 @@
 """The root certificate and what it signs: the authority chooses subjects, not the request."""
 
-from __future__ import annotations
-
 import base64
 import datetime
 import os

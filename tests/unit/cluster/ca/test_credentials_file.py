@@ -1,7 +1,5 @@
 """The file with a node's credentials: private, complete, and replaced atomically."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

@@ -1,7 +1,5 @@
 """The key with which a node encrypts its own files."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from cluster.ca.file_key import FileKey

@@ -1,7 +1,5 @@
 """Imported roots: suitable ones are accepted, and errors name the member that is wrong."""
 
-from __future__ import annotations
-
 import datetime
 import ssl
 

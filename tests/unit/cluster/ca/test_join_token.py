@@ -1,7 +1,5 @@
 """Join tokens: form, digest and secret."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """The key that wraps a node's keys, and the unlock key that opens it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

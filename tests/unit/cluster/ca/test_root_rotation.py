@@ -1,7 +1,5 @@
 """Replacing the root certificate: which certificates are accepted before, during and after it."""
 
-from __future__ import annotations
-
 import itertools
 
 import msgspec

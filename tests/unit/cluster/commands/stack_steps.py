@@ -1,7 +1,5 @@
 """A stack in a state, and steps on it as a leader takes them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

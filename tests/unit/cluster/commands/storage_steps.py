@@ -1,7 +1,5 @@
 """Services with mounts, deployed as `stack deploy` sends them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

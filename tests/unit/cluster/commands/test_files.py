@@ -1,7 +1,5 @@
 """Digests of secrets and configs equal those of the client, so that both find the same versions."""
 
-from __future__ import annotations
-
 import base64
 
 import pytest

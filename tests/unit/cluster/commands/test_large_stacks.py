@@ -4,8 +4,6 @@ Each case is a stack with many objects of one shape, beside as many other stacks
 deployed, changed, renamed, rolled back and removed. The test counts calls of functions.
 """
 
-from __future__ import annotations
-
 import cProfile
 import json
 from collections import Counter

@@ -1,7 +1,5 @@
 """Archives of project files on the managers: what they accept, and how long they keep it."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

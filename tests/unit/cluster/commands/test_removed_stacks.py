@@ -1,7 +1,5 @@
 """Removed stacks can be restored for a day."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

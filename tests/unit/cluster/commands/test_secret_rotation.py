@@ -1,7 +1,5 @@
 """Secrets and configs of a stack rotate when a client updates them, as Docker's client does."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

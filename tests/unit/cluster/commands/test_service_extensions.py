@@ -1,7 +1,5 @@
 """Settings of a service that Docker's API lacks, sent as a label."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Registry credentials of a stack's services, which are restored with their revision."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

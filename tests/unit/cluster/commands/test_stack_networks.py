@@ -1,7 +1,5 @@
 """Removed networks of a stack, which a rollback creates again."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

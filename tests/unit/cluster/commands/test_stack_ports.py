@@ -1,7 +1,5 @@
 """Published ports of a stack that move between its services in one deployment."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

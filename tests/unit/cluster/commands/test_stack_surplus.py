@@ -1,7 +1,5 @@
 """What a deployment leaves over: how a client names it, and when it is removed."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

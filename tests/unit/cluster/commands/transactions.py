@@ -1,16 +1,10 @@
 """Specs and nodes for tests of commands."""
 
-from __future__ import annotations
-
-from typing import TypeVar
-
 from cluster.model.ids import NodeId
 from cluster.model.meta import Meta
 from cluster.model.nodes.node import ManagerStatus, Node, NodeSpec, NodeState, NodeStatus
 from cluster.model.services.container import ContainerSpec
 from cluster.model.services.service import ServiceSpec, TaskSpec
-
-T = TypeVar("T")
 
 
 def spec(name: str = "web", image: str = "busybox", **members: object) -> ServiceSpec:

@@ -1,7 +1,5 @@
 """What the leader counts for metrics: started and failed tasks, updates and deployments."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from cluster.control.change_counts import ChangeCounts

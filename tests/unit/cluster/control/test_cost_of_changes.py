@@ -1,7 +1,5 @@
 """One change costs the leader's reconcilers and views the same among 10 tasks and 2,000."""
 
-from __future__ import annotations
-
 import functools
 import json
 

@@ -1,7 +1,5 @@
 """Containers that end again and again write no more than their deploy token may."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """Initializes a cluster in a daemon of this process."""
 
-from __future__ import annotations
-
 from cluster.ca.node_lock import NodeLock
 from cluster.daemon.membership.membership_files import write_member
 from cluster.daemon.membership.state_dir import StateDir

@@ -1,7 +1,5 @@
 """Runs a real manager in a process of its own."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import sys

@@ -1,7 +1,5 @@
 """The first state after a restore: one new manager, and no access with outdated credentials."""
 
-from __future__ import annotations
-
 import itertools
 
 import msgspec

@@ -1,7 +1,5 @@
 """A manager that continues alone starts a new generation, and former managers are excluded."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import AsyncIterator

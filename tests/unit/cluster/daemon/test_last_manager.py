@@ -1,7 +1,5 @@
 """The state of the last manager that left a cluster can be restored for some days."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """A deploy token cannot exhaust the memory of a real manager."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

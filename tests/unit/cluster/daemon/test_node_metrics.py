@@ -1,7 +1,5 @@
 """The metrics of a manager's own process, with a real log and certificates but no engine."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A manager that may open only a few files stays available while others keep connections open."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

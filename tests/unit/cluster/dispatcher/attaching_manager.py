@@ -1,7 +1,5 @@
 """A manager that attaches plain containers to networks."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Networks, and nodes, services and tasks in them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

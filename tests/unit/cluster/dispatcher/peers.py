@@ -1,7 +1,5 @@
 """Nodes as clients of the dispatcher, over virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Awaitable, Callable

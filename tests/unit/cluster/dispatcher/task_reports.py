@@ -1,7 +1,5 @@
 """Makes tasks, and writes the reports about them."""
 
-from __future__ import annotations
-
 import asyncio
 
 from cluster.dispatcher.status_writer import StatusWriter

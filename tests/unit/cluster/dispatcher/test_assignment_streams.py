@@ -1,7 +1,5 @@
 """Streams of assignments to nodes and the statuses that nodes report, over virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from contextlib import aclosing

@@ -1,7 +1,5 @@
 """Complete sets and differences: a node that applies them has what the store wants of it."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from hypothesis import given

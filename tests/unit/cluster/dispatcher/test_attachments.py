@@ -1,7 +1,5 @@
 """Plain containers get attachments to attachable networks, and lose them when they are gone."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

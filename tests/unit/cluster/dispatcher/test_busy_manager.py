@@ -1,7 +1,5 @@
 """A manager that does not keep up marks only dead nodes down, in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress

@@ -1,7 +1,5 @@
 """A task is drained once every node in its networks has removed it from its balancer."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Nodes and the dispatcher over virtual time: sessions, heartbeats and changes of leaders."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import aclosing, asynccontextmanager
 

@@ -1,7 +1,5 @@
 """The log broker between readers and nodes; tests play the nodes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import ExitStack, aclosing, asynccontextmanager

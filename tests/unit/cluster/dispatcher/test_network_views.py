@@ -1,7 +1,5 @@
 """The views of networks that nodes get, and which changes affect which nodes."""
 
-from __future__ import annotations
-
 import json
 import random
 

@@ -1,7 +1,5 @@
 """Which peers the nodes of a large cluster get."""
 
-from __future__ import annotations
-
 import json
 import random
 

@@ -1,7 +1,5 @@
 """The dispatcher waits for a stackd that restarts, but not for a host that is gone."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

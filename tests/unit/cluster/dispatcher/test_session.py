@@ -1,7 +1,5 @@
 """Whether a node has applied a state to its networks, as its session knows."""
 
-from __future__ import annotations
-
 from cluster.dispatcher.session import Session
 from cluster.model.ids import NetworkId, NodeId
 

@@ -1,7 +1,5 @@
 """Limits for the data that nodes can make managers store."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from msgspec.structs import replace

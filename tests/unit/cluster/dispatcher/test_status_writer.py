@@ -1,7 +1,5 @@
 """Status reports become few updates of the store, and only valid changes of state are applied."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 import pytest
 
 from cluster.engine.api_version import ApiVersion, engine_path, parse_version, split_path

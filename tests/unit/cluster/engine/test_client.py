@@ -1,7 +1,5 @@
 """The versions that the engine behind a socket serves, even after it was replaced."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

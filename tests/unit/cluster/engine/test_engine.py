@@ -1,7 +1,5 @@
 """Errors, versions and cancellation; what the calls do is tested on a real engine."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

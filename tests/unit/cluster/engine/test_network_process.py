@@ -1,7 +1,5 @@
 """The client of the network process, against a server on a real socket."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """A container monitor on an engine whose responses and events a test chooses."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Volumes of a project's paths on a real disk, for the tests of deliveries."""
 
-from __future__ import annotations
-
 import os
 import stat
 import time

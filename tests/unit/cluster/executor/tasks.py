@@ -1,7 +1,5 @@
 """Tasks for the tests of the executor."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from cluster.model.ids import NodeId, ServiceId, TaskId

@@ -1,7 +1,5 @@
 """A node without an agent removes everything of the cluster that it leaves."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Managers can reach only the containers of a node's tasks, and nothing else of its engine."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 from pathlib import Path
 
 from cluster.executor.disks import Disk, engine_directories, measure, nearly_full

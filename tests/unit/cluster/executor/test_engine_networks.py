@@ -1,7 +1,5 @@
 """The engine's networks for those of the cluster, also when the engine does not release one."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A node updates its description when its engine's settings have changed."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """What the executor reads from its engine; its calls are tested on a real one."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Requests for hooks, and the hooks that a node forbids."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Which directories of a host count as shared with other nodes."""
 
-from __future__ import annotations
-
 from cluster.executor.disks import network_mounts, read_network_mounts
 
 TABLE = r"""nas:/roots/h1 / nfs4 rw 0 0

@@ -1,7 +1,5 @@
 """The check that a feature adds runs on every way of writing a service."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

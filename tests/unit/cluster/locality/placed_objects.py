@@ -1,7 +1,5 @@
 """Nodes, a database and the homes of its volumes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

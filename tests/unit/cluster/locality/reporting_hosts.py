@@ -1,7 +1,5 @@
 """A cluster in virtual time whose nodes report what their volumes have, and services for it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """An anonymous volume to which a container has written is storage of its slot."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

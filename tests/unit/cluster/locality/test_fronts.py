@@ -1,7 +1,5 @@
 """Services stay with a front proxy that sees only one node, or the cluster says that they part."""
 
-from __future__ import annotations
-
 import io
 from typing import Any
 

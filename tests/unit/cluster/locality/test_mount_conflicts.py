@@ -1,7 +1,5 @@
 """Commands and the diagnosis compare the mounts of services with the volumes of nodes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Where tasks with named volumes may run, and the reasons that users see while they wait."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

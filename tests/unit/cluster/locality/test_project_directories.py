@@ -1,7 +1,5 @@
 """Where tasks run that have paths of a project, or absolute ones."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A volume that has only the project's files is made anew where its tasks can go on."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """After a restore of the cluster, no task starts where the data may no longer be."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """A one-off task with the command of a service is a writer like the service's own."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

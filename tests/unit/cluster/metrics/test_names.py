@@ -1,7 +1,5 @@
 """The names of all metrics are ones that Prometheus takes."""
 
-from __future__ import annotations
-
 import re
 
 from cluster.metrics import of_containers, of_leader, of_managers, of_nodes

@@ -1,7 +1,5 @@
 """Prometheus's text format, byte for byte."""
 
-from __future__ import annotations
-
 from cluster.metrics.histogram import Histogram
 from cluster.metrics.page import Metric, MetricsPage
 

@@ -1,7 +1,5 @@
 """Devices that a service requests, counted as generic resources."""
 
-from __future__ import annotations
-
 import pytest
 
 from cluster.model.services.generic_resources import (

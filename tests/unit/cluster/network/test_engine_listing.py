@@ -1,7 +1,5 @@
 """What the engine lists, asked of a server that answers as Engine 20.10 and 28 do."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

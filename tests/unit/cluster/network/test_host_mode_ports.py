@@ -1,7 +1,5 @@
 """Host-mode ports that the engine leaves to the ingress network."""
 
-from __future__ import annotations
-
 import pytest
 
 from cluster.errors import InvalidArgument

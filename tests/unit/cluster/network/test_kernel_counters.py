@@ -1,7 +1,5 @@
 """Parsing of the kernel's counters."""
 
-from __future__ import annotations
-
 from cluster.model.messages.network_counters import Traffic, device_traffic
 from cluster.network.kernel.nftables import parse_counters
 from cluster.network.kernel_counters import (

@@ -1,7 +1,5 @@
 """Which networks a node keeps that are not in its view any more."""
 
-from __future__ import annotations
-
 from cluster.model.networks.network_view import NodeView
 from cluster.network.node_network import retain_used_networks
 from tests.unit.cluster.network.views import front

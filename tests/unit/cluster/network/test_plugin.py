@@ -1,7 +1,5 @@
 """The engine's calls, over a real socket."""
 
-from __future__ import annotations
-
 import json
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path

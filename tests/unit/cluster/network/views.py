@@ -1,7 +1,5 @@
 """A small view that the tests of this directory share."""
 
-from __future__ import annotations
-
 from cluster.model.ids import NetworkId, NodeId, ServiceId, TaskId
 from cluster.model.networks.network_view import (
     EndpointState,

@@ -1,7 +1,5 @@
 """A service whose file says nothing of restarts is done when it exits with 0 by itself."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

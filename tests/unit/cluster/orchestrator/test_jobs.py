@@ -1,7 +1,5 @@
 """Which slots of a job are at work; courses of jobs are in the scenarios."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from cluster.model.services.service import GlobalJobMode, ReplicatedJobMode, RestartPolicy, Service

@@ -1,7 +1,5 @@
 """Which nodes may run the `pre_start` steps of a service."""
 
-from __future__ import annotations
-
 import pytest
 
 from cluster.model.ids import NodeId

@@ -1,7 +1,5 @@
 """Services that are removed or drained together stop in the reverse order of `depends_on`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Counting slots in flight, and the update's status; the course of updates is in the scenarios."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from cluster.model.services.service import (

@@ -1,7 +1,5 @@
 """Cases of a slot that the scenarios do not cover."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from cluster.model.ids import NodeId

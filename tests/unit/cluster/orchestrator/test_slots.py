@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 from cluster.model.tasks.task_state import TaskState
 from cluster.orchestrator.slots import Slot, group, with_desired_state
 from tools.support.builders import make_service, make_task, seconds

@@ -1,7 +1,5 @@
 """What counts as a failure of an update, and the action that follows."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

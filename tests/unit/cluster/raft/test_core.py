@@ -1,7 +1,5 @@
 """What the scenario files do not show: refused calls, sizes, and messages that survive encoding."""
 
-from __future__ import annotations
-
 import random
 
 import msgspec

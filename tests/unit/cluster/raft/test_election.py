@@ -1,7 +1,5 @@
 """A lost leader costs one election timeout: the first, whatever the links and the logs are."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 from cluster.raft.progress import Progress, SendMode
 
 

@@ -3,8 +3,6 @@
 Usage: acknowledging_writer.py DIRECTORY WRITERS
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import sys

@@ -1,13 +1,10 @@
 """Raft members in one process, with real disks and event loops; links can be cut."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import TypeVar
 
 from cluster.errors import NotLeader
 from cluster.model.meta import Meta
@@ -23,8 +20,6 @@ from cluster.store.codec import decode_snapshot, encode_snapshot
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from tests.support.manual_clock import ManualClock
-
-T = TypeVar("T")
 
 SEGMENT_BYTES = 1 << 16
 FAST = DriverOptions(tick_s=0.005, snapshot_entries=20, kept_entries=5)
@@ -106,7 +101,7 @@ class RaftGroup:
                         return self.stores[raft_id]
                 await asyncio.sleep(0.005)
 
-    async def update(self, work: Callable[[Transaction], T]) -> T:
+    async def update[T](self, work: Callable[[Transaction], T]) -> T:
         """Update on the leader, and retry if leadership has changed: `work` may take effect twice.
 
         As ticks are short, a short pause of the disk or the machine is enough for that.

@@ -1,7 +1,5 @@
 """Managers in one process that communicate with gRPC as on hosts, over links of any speed."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import AsyncIterator

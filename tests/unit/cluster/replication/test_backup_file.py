@@ -1,7 +1,5 @@
 """Backups: restored completely with the right passphrase, or not at all."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """The file with the data keys: private, complete, and wrapped if the node is locked."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

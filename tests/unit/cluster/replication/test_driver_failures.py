@@ -1,7 +1,5 @@
 """A member stops when another caller than its own loop finds that the disk cannot be trusted."""
 
-from __future__ import annotations
-
 import asyncio
 import resource
 import shutil

@@ -1,7 +1,5 @@
 """No acknowledged write is lost when the process is killed at a random time."""
 
-from __future__ import annotations
-
 import os
 import random
 import signal

@@ -1,7 +1,5 @@
 """What must hold before the members of a running group change."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

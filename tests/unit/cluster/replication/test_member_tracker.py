@@ -1,7 +1,5 @@
 """Members that reply to heartbeats but get no entries count as unreachable."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

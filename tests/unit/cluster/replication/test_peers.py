@@ -1,7 +1,5 @@
 """The addresses of other members, and which messages are accepted from them."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

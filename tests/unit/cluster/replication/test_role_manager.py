@@ -1,7 +1,5 @@
 """The duty that manages roles: when it runs, and which changes wake it."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Managers with slow disks keep their leader, unless the others are fast or it is lost."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

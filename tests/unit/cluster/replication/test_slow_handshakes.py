@@ -1,7 +1,5 @@
 """Managers elect a leader also if opening a connection takes long, as on overloaded hosts."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

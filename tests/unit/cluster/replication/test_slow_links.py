@@ -1,7 +1,5 @@
 """Managers with slow links: large entries arrive at the first attempt, and the leader stays."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """When snapshots are due, and how many entries are kept after them."""
 
-from __future__ import annotations
-
 import pytest
 
 from cluster.raft.entry import ConfState, Entry, Snapshot

@@ -1,7 +1,5 @@
 """Every method between nodes, called with every kind of certificate, over real TLS."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from contextlib import AsyncExitStack, asynccontextmanager

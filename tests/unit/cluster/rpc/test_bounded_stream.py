@@ -1,7 +1,5 @@
 """Items from one task to another: the faster side waits, and both learn how it ends."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

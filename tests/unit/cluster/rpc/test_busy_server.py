@@ -1,7 +1,5 @@
 """A server with many connections and calls, over real sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import tracemalloc

@@ -1,7 +1,5 @@
 """Connections to managers that cannot be reached."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 

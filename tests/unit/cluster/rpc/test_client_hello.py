@@ -1,7 +1,5 @@
 """The server name in real ClientHello messages, and invalid ones."""
 
-from __future__ import annotations
-
 import contextlib
 import ssl
 

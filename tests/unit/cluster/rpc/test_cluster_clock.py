@@ -1,7 +1,5 @@
 """The time of a manager while clocks are wrong."""
 
-from __future__ import annotations
-
 import pytest
 
 from cluster.ca.identity import NodeIdentity

@@ -1,7 +1,5 @@
 """The limits for unauthenticated connections, in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Heartbeats beside gRPC, over real sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import queue
 import socket

@@ -1,7 +1,5 @@
 """Joining over real sockets: with a valid token, and every other case."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from contextlib import asynccontextmanager

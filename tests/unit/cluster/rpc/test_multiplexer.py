@@ -1,7 +1,5 @@
 """The public port: which handler gets a connection, and that bytes are relayed unchanged."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -1,7 +1,5 @@
 """How often refused clients are logged."""
 
-from __future__ import annotations
-
 import pytest
 
 from cluster.rpc.refusal_log import INTERVAL_S, MAX_LOGGED, RefusalLog

@@ -1,7 +1,5 @@
 """Which clients of the public port are logged as refused, with real TLS connections."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

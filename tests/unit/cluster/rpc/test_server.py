@@ -1,7 +1,5 @@
 """Calls between nodes over real sockets: who may call, and how errors are returned."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager
 

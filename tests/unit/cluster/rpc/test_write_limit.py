@@ -1,7 +1,5 @@
 """Nodes that report too much are slowed down or refused."""
 
-from __future__ import annotations
-
 import pytest
 
 from cluster.errors import Unavailable

@@ -1,7 +1,5 @@
 """A project that the real client deploys to an API in memory."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator

@@ -4,8 +4,6 @@ The line of a slip ends with ``#!``. Most texts are the further keys of a servic
 ``--`` begins what stands at the top level.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

@@ -4,8 +4,6 @@ The commands run against the API of a manager in memory. One test goes through t
 managers' refusals: each needs a case here, or the reason why no compose file can cause it.
 """
 
-from __future__ import annotations
-
 import ast
 import asyncio
 import json

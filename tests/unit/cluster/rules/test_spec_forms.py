@@ -1,7 +1,5 @@
 """Valid names and the number of list entries in a service's spec."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Runs the scheduler on pending tasks."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from cluster.model.tasks.task import Task

@@ -1,7 +1,5 @@
 """A node whose disk is nearly full gets only the tasks that belong there."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from cluster.model.nodes.node import Node

@@ -1,7 +1,5 @@
 """The scheduler's work grows evenly with the number of services that have storage."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

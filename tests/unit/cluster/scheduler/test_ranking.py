@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 from cluster.model.ids import ServiceId
 from cluster.scheduler.failures import Failures
 from cluster.scheduler.node_load import NodeLoad

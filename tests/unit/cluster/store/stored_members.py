@@ -1,7 +1,5 @@
 """Lists the members of all stored objects. Run with a release's code, it prints that list."""
 
-from __future__ import annotations
-
 from collections.abc import Container
 from typing import Any
 

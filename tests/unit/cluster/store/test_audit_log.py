@@ -1,7 +1,5 @@
 """The audit log: which changes are recorded, with which members, and its limits."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

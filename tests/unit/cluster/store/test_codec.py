@@ -1,7 +1,5 @@
 """Format 1 stays as released, and what has been added since is declared."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A cluster moves to a newer format on first use, once all nodes have a release that reads it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

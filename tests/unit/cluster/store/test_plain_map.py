@@ -1,16 +1,12 @@
-"""The mapping that stands in for ``immutables``."""
-
-from __future__ import annotations
+"""The immutable mapping of tables."""
 
 import random
-import subprocess
 import sys
 import tracemalloc
 
 import pytest
 
 from cluster.store.plain_map import Map
-from tools.lab.host import ROOT
 
 
 def test_every_version_of_a_map_stays_equal_to_a_dictionary() -> None:
@@ -46,11 +42,3 @@ def test_a_change_copies_a_small_part_of_a_large_map() -> None:
         tracemalloc.stop()
     assert len(changed) == 20_001
     assert copied_bytes < sys.getsizeof(dict(large)) / 20
-
-
-def test_the_store_works_without_immutables() -> None:
-    program = "import sys, pytest; sys.modules['immutables'] = None; sys.exit(pytest.main())"
-    files = [f"tests/unit/cluster/store/test_{name}.py" for name in ("table", "transaction")]
-    command = [sys.executable, "-c", program, "-q", "-p", "no:cacheprovider", *files]
-    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stdout

@@ -1,7 +1,5 @@
 """File descriptors are reserved for the node's own work, and a lack of them is reported."""
 
-from __future__ import annotations
-
 import os
 from contextlib import ExitStack
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Applies the rules of `stack check` to small projects."""
 
-from __future__ import annotations
-
 from textwrap import dedent
 
 from stack.check.check import check

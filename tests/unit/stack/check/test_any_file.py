@@ -1,7 +1,5 @@
 """`stack check` reports on every file: no input makes it fail."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The schema for editors and ``stack check`` agree, as judged by the library `jsonschema`."""
 
-from __future__ import annotations
-
 import copy
 import json
 import re

@@ -1,7 +1,5 @@
 """Every rule finds its case at the right line, and ignores ordinary ones."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from textwrap import dedent
 

@@ -1,7 +1,5 @@
 """Entries of the audit log as the API sends them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 

@@ -1,7 +1,5 @@
 """A cluster in memory that keeps pushed images."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from dataclasses import dataclass

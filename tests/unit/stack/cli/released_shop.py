@@ -1,7 +1,5 @@
 """A stack whose releases succeed or fail as a test says."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """An API with tasks that commands can name."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from stack.engine_api.well_known import NAMESPACE_LABEL

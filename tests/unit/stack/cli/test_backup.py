@@ -1,7 +1,5 @@
 """``stack backup``, against an Engine API on a real socket."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

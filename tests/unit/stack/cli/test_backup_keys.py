@@ -1,7 +1,5 @@
 """A deployment is refused where Docker Swarm would store keys for backups and ignore them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

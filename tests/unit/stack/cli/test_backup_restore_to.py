@@ -1,7 +1,5 @@
 """``stack backup restore --to-volume`` never turns into a restore of the volume itself."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -3,8 +3,6 @@
 The command talks to a real API server, whose cluster is in memory. tests/e2e builds real images.
 """
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

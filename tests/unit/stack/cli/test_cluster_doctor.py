@@ -1,7 +1,5 @@
 """Output and exit codes of `stack cluster doctor`, and diagnoses in `stack network inspect`."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

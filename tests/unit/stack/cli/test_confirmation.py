@@ -1,7 +1,5 @@
 """Destructive commands ask for confirmation on a terminal, and nowhere else."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

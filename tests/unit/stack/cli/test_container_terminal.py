@@ -1,7 +1,5 @@
 """Detach keys and exit codes of commands in containers."""
 
-from __future__ import annotations
-
 import pytest
 
 from stack.console.container_terminal import DetachKeys, exit_code

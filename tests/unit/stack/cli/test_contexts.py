@@ -1,7 +1,5 @@
 """Commands follow the contexts of Docker's client, and errors name the context."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Atomic deployments that managers complete after the client has gone, and `stack wait`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

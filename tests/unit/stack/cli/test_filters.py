@@ -1,7 +1,5 @@
 """The option --filter: its requests, its errors, and its completion."""
 
-from __future__ import annotations
-
 import click
 import pytest
 from click.shell_completion import ShellComplete

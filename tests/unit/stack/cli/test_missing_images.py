@@ -1,7 +1,5 @@
 """Which images `stack deploy` builds without --build; tests/e2e/images/test_images.py builds real ones."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

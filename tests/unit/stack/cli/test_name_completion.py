@@ -1,7 +1,5 @@
 """Completion in a real bash: names of objects from the API."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Off-site saves, and the advice about the remembered manager."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -3,8 +3,6 @@
 The command talks to a real API server, whose cluster is in memory. tests/e2e runs real previews.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

@@ -4,8 +4,6 @@ The projects are in ``projects_with_a_slip.txt``.  ``deploy --dry-run`` asks a m
 is in memory.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -3,8 +3,6 @@
 `released_interface.json` has what the help of 0.7.0 showed, and the second spellings in its manual.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The client keeps writers apart where the server does not, as on Docker Swarm."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.unit.stack.cli.command_line import DEPLOY, Cli

@@ -1,7 +1,5 @@
 """Commands for single services, networks and nodes, against an Engine API on a real socket."""
 
-from __future__ import annotations
-
 import base64
 import json
 import subprocess

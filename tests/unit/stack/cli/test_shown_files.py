@@ -1,7 +1,5 @@
 """Commands speak of a project's mounted files by their paths; the manager's cluster is in memory."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import json

@@ -1,7 +1,5 @@
 """With --strict, every part of a file that a deployment would ignore is an error."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

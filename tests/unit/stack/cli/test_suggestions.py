@@ -1,7 +1,5 @@
 """Suggestions of `stack` for unknown commands, and the beginning of its help."""
 
-from __future__ import annotations
-
 import re
 
 import click

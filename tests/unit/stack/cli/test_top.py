@@ -1,7 +1,5 @@
 """``stack top`` against an Engine API on a real socket, in a pipe and on a terminal."""
 
-from __future__ import annotations
-
 import fcntl
 import json
 import os

@@ -1,7 +1,5 @@
 """A command destroys no data that it does not name, without a terminal's yes or ``--yes``."""
 
-from __future__ import annotations
-
 import shlex
 from typing import Any
 

@@ -1,7 +1,5 @@
 """``stack volume`` against an Engine API on a real socket."""
 
-from __future__ import annotations
-
 import gzip
 import io
 import re

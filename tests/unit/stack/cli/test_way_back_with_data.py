@@ -3,8 +3,6 @@
 The command talks to a real API server, whose cluster is in memory. Each test plays the nodes.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """What ``stack run`` checks for older managers, and what a drain says about data that stays."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """An API with volumes, for the commands that manage them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from stack.engine_api.volume_archive import ArchiveWriter

@@ -1,7 +1,5 @@
 """Writes compose files with builds."""
 
-from __future__ import annotations
-
 from stack.compose.source import Source, SourceFile
 
 TEXT = """

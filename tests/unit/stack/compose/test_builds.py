@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 import pytest
 
 from stack.check.check import check

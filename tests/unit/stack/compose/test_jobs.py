@@ -1,7 +1,5 @@
 """The top-level ``jobs`` become services that no deployment starts."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

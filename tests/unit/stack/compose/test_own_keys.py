@@ -1,7 +1,5 @@
 """Our own keys are refused where they are misplaced or misspelt; other extensions are the user's."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Properties of every project, with input made from the key table or damaged on purpose."""
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 from pathlib import Path

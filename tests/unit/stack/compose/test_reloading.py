@@ -1,7 +1,5 @@
 """What `stack config` prints loads again, and is the same project."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

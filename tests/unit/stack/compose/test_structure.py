@@ -1,7 +1,5 @@
 """The key table accepts the same values as the schema of the Compose Specification."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

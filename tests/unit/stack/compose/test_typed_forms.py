@@ -1,7 +1,5 @@
 """Values as people type them are taken, and those that are hardly meant get a warning."""
 
-from __future__ import annotations
-
 import pytest
 
 from cluster.model.services.cron import schedule_problem

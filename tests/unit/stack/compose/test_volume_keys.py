@@ -1,7 +1,5 @@
 """The ``x-stack`` keys of a volume give its label, and their former names are refused."""
 
-from __future__ import annotations
-
 import pytest
 
 from stack.engine_api.backup_policy import BACKUPS_LABEL

@@ -1,7 +1,5 @@
 """Written YAML is read as the same value."""
 
-from __future__ import annotations
-
 import pytest
 import yaml
 from hypothesis import given, settings

@@ -1,7 +1,5 @@
 """Records what a push sends to the cluster."""
 
-from __future__ import annotations
-
 import hashlib
 from typing import BinaryIO
 

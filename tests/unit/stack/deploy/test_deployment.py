@@ -1,7 +1,5 @@
 """A whole deployment with a clock of its own."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The local registry to which an engine pushes, and the upload to the cluster."""
 
-from __future__ import annotations
-
 import base64
 import http.client
 import io

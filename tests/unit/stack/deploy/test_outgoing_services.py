@@ -1,7 +1,5 @@
 """Which services keep their published port beside the one that takes it over."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

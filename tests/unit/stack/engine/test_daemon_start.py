@@ -1,7 +1,5 @@
 """Waiting for a daemon that opens its socket late, early or never."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The relay of ``stack dashboard`` between a real browser's requests and a real server."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

@@ -3,8 +3,6 @@
 `tests/compat/test_contexts.py` compares the same choices with the stock client.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Responses of HTTP servers, complete and broken, over a real socket."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """When commands go to the cluster that `stack node add` has made."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

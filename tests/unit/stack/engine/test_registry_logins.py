@@ -1,7 +1,5 @@
 """Where registry credentials are found, and under which name."""
 
-from __future__ import annotations
-
 import base64
 import json
 from pathlib import Path

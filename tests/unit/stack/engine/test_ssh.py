@@ -1,7 +1,5 @@
 """Connections over SSH: the command, errors, and `stack system dial-stdio` at the far end."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """TLS to an Engine API, with certificates as users have them."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 import subprocess

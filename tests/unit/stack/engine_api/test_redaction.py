@@ -1,7 +1,5 @@
 """Which values count as secret and are hidden."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

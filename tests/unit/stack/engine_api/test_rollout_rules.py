@@ -1,7 +1,5 @@
 """The rules by which client and leader judge a deployment, as one table."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

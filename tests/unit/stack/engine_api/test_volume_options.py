@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 import pytest
 
 from stack.engine_api.volume_options import VolumeSettings, difference

@@ -1,7 +1,5 @@
 """What is asked before a host is changed."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,19 +1,17 @@
 """The parts of the package for hosts: downloads from a mirror on loopback, and the client's code."""
 
-from __future__ import annotations
-
 import base64
 import io
 import tarfile
 import threading
 import zipfile
 from collections.abc import Iterator
+from compression import zstd
 from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import pytest
-import zstandard
 
 from stack.hosts.building.conda_downloads import CHANNELS, download
 from stack.hosts.building.errors import BuildError
@@ -127,16 +125,16 @@ def test_the_login_of_a_mirror_is_sent_and_never_shown(
 
 
 def test_a_package_of_conda_is_unpacked_with_its_programs_and_links(tmp_path: Path) -> None:
-    (tmp_path / "python3.13").write_bytes(CONTENT)
-    (tmp_path / "python3.13").chmod(0o755)
-    (tmp_path / "python").symlink_to("python3.13")
+    (tmp_path / "python3.15").write_bytes(CONTENT)
+    (tmp_path / "python3.15").chmod(0o755)
+    (tmp_path / "python").symlink_to("python3.15")
     plain = io.BytesIO()
     with tarfile.open(fileobj=plain, mode="w") as archive:
         archive.add(tmp_path, "bin")
-    package = zipped({"metadata.json": "{}", "pkg.tar.zst": zstandard.compress(plain.getvalue())})
+    package = zipped({"metadata.json": "{}", "pkg.tar.zst": zstd.compress(plain.getvalue())})
     assert _conda_files(package) == {
-        "bin/python": File(target="python3.13"),
-        "bin/python3.13": File(CONTENT, is_program=True),
+        "bin/python": File(target="python3.15"),
+        "bin/python3.15": File(CONTENT, is_program=True),
     }
 
 
@@ -149,7 +147,7 @@ def test_pip_fetches_the_wheel_for_the_hosts_from_the_index_of_uv_and_checks_it(
         "a-1.dist-info/WHEEL": "Wheel-Version: 1.0\n",
     }
     wheels = {
-        f"/a-1-cp313-cp313-manylinux_2_28_{machine}.whl": zipped({**metadata, "a.py": machine})
+        f"/a-1-cp315-cp315-manylinux_2_28_{machine}.whl": zipped({**metadata, "a.py": machine})
         for machine in ("x86_64", "aarch64")
     }
     index = "".join(f'<a href="{name}">a</a>' for name in wheels)
@@ -162,7 +160,7 @@ def test_pip_fetches_the_wheel_for_the_hosts_from_the_index_of_uv_and_checks_it(
 
     def module(machine: str, text: str) -> bytes:
         files = library_files(machine, text, tmp_path)
-        return files["python/lib/python3.13/site-packages/a.py"].content
+        return files["python/lib/python3.15/site-packages/a.py"].content
 
     assert module("aarch64", lock) == b"aarch64"
     with pytest.raises(BuildError, match=r"Expected sha256.*PIP_INDEX_URL"):
@@ -242,8 +240,8 @@ def test_the_libraries_of_a_package_do_not_depend_on_the_machine_that_builds_it(
         f"{entry} \\\n    --hash=sha256:1 \\\n    --hash=sha256:2\n"
         for entry in (
             "a==1",
-            "b==1 ; python_version == '3.13' and platform_machine == 'aarch64'",
-            "c==1 ; python_full_version < '3.13'",
+            "b==1 ; python_version == '3.15' and platform_machine == 'aarch64'",
+            "c==1 ; python_full_version < '3.15'",
             "pip==1",
         )
     )

@@ -1,7 +1,5 @@
 """Which rules go when ports are closed. The steps run, with a ufw that only writes down its words."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """Destinations, and scripts on the machine itself, which run as they do through ssh."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Which lost packets keep a host out of the cluster."""
 
-from __future__ import annotations
-
 import pytest
 
 from cluster.model.volumes.volume import LINK_PORT

@@ -1,7 +1,5 @@
 """What a reboot says and waits for, and which round a second run continues."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

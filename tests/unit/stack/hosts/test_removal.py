@@ -1,7 +1,5 @@
 """What a removal names, deletes and refuses. The steps on backups run, in a directory of the test."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from types import SimpleNamespace

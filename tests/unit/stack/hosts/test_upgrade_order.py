@@ -1,7 +1,5 @@
 """The order of an upgrade, and when a manager may restart."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

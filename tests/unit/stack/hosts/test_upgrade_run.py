@@ -1,7 +1,5 @@
 """What an upgrade decides in races that real hosts do not show at will, and before it begins."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 from types import SimpleNamespace

@@ -120,7 +120,7 @@ def at(value, place):
     for step in place:
         try:
             value = value[step]
-        except (LookupError, TypeError):
+        except LookupError, TypeError:
             return None
     return value
 

@@ -1,7 +1,5 @@
 """What is read of a mounted path, on a real disk."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

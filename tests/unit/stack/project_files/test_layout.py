@@ -1,7 +1,5 @@
 """What mounted paths become without a cluster, in the spellings that compose files have."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Every setting of a service is translated."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from stack.compose.types import (

@@ -1,7 +1,5 @@
 """Settings that Docker's client cannot send: other members of the API, and the extension label."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

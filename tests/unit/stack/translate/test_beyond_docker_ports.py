@@ -1,7 +1,5 @@
 """Published ports with settings that Docker's client cannot send."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Hooks become a part of the extension label; a step contains its differences from the service."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

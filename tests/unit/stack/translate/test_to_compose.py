@@ -1,7 +1,5 @@
 """A stack exported as a compose file is the same stack."""
 
-from __future__ import annotations
-
 import base64
 from copy import deepcopy
 

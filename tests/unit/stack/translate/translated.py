@@ -1,7 +1,5 @@
 """One service beside another, translated."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

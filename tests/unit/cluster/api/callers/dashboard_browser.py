@@ -1,7 +1,5 @@
 """Sends requests as the dashboard does in a browser."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import aiohttp

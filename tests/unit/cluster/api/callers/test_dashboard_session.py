@@ -1,7 +1,5 @@
 """Signing in to the page over TLS, and what other pages in the same browser can make it do."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Requests of foreign web pages in an administrator's browser: those with effects are refused."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator

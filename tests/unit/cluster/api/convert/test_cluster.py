@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 import msgspec
 
 from cluster.api.convert.cluster import cluster_json, swarm_json

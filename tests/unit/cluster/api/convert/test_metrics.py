@@ -1,7 +1,5 @@
 """The cluster's state as Prometheus reads it."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from cluster.api.convert.metrics import cluster_metrics

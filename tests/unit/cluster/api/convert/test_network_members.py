@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from cluster.api.convert.network_members import is_in, peers_json, verbose_network_json

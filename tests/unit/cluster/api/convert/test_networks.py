@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from cluster.api.convert.networks import network_json, predefined_network_json

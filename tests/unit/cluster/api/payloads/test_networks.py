@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 import pytest
 
 from cluster.api.payloads.networks import decode_network_request, decode_network_spec

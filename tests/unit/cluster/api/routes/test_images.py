@@ -1,7 +1,5 @@
 """Registry addresses near the manager, which deploy tokens may not have it call."""
 
-from __future__ import annotations
-
 import pytest
 
 from cluster.api.routes.images import is_near

@@ -1,7 +1,5 @@
 """Containers of other nodes through a manager, over real sockets with small engines."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Requests for API 1.44 or newer are translated for an older engine, or refused."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

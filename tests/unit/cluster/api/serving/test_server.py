@@ -1,7 +1,5 @@
 """The server over its socket; behind it a small engine, or none."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import socket

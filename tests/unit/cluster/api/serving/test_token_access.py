@@ -1,7 +1,5 @@
 """A deploy token at the server: how it authenticates, what it may see, and what is refused."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

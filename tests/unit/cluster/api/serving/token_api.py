@@ -1,7 +1,5 @@
 """An API that accepts deploy tokens, and its clients."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any

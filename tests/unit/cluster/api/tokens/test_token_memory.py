@@ -1,7 +1,5 @@
 """Limits for the memory that requests with deploy tokens take of a manager."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

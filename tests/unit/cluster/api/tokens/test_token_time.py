@@ -1,7 +1,5 @@
 """Expensive requests leave the event loop free, and a token pays for them on all managers."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import itertools

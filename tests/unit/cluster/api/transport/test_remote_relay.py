@@ -1,7 +1,5 @@
 """Sessions in containers of other nodes, and messages in their output."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import struct

@@ -1,7 +1,5 @@
 """A running API takes over replaced TLS files, and keeps the earlier ones if they are unusable."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import ssl

@@ -1,7 +1,5 @@
 """A deploy token, and services to try it with."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from cluster.model.ids import TokenId

@@ -1,7 +1,5 @@
 """How far services of a deploy token may reach, and which permission grants more."""
 
-from __future__ import annotations
-
 import typing
 from collections.abc import Callable
 from typing import Any, Literal

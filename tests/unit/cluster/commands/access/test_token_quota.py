@@ -1,7 +1,5 @@
 """Limits for what the stacks of a deploy token store."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Which objects a deploy token sees, and which changes it may make."""
 
-from __future__ import annotations
-
 import tracemalloc
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Deploy tokens: created, authenticated, rotated and removed."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A stack is deployed in one step, has revisions, and can be rolled back."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """A database gets no second server, and a stack does not take the volume of another."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

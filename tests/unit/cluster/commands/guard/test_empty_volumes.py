@@ -1,7 +1,5 @@
 """A service does not start on an empty volume in place of one that should exist."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

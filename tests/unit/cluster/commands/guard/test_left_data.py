@@ -1,7 +1,5 @@
 """A change that leaves written data behind is a loss, and ordinary changes of storage are none."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

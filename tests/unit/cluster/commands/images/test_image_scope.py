@@ -1,7 +1,5 @@
 """Which stacks may use a pushed image, and which names a token may push."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

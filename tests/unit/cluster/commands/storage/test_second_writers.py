@@ -1,7 +1,5 @@
 """A renamed service never writes beside the one that it replaces."""
 
-from __future__ import annotations
-
 from copy import copy
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Deployments, rollbacks and updates say where storage overrules a spec."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

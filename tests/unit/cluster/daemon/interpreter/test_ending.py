@@ -1,7 +1,5 @@
 """A process that was told to end, or has failed, ends whatever hangs."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """A manager's key files follow the cluster's unlock key, with a real log and restarts."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The files that make a node a member, its addresses, and managers that continue alone."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

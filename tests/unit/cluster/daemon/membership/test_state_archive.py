@@ -1,7 +1,5 @@
 """The state of a manager that left is kept for some days, complete, and then removed."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Makes the member of a cluster that a daemon runs."""
 
-from __future__ import annotations
-
 import random
 
 from cluster.ca.credentials import NodeCredentials

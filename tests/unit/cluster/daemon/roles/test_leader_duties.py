@@ -1,7 +1,5 @@
 """The duties of a leader end with its term, and with its process."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import weakref

@@ -1,7 +1,5 @@
 """The diagnosis of one manager when there is no leader, and that of a locked manager."""
 
-from __future__ import annotations
-
 import socket
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """A node that leaves is demoted first: the side of the node, and that of the leader."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

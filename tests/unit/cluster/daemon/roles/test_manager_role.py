@@ -1,7 +1,5 @@
 """Whom a manager accepts while its state and its own certificate have different roots."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 
@@ -48,7 +46,7 @@ async def accepts(addr, root) -> bool:
     async with NodeChannel(addr, caller) as channel:
         try:
             await channel.call(RAFT_MESSAGES, RaftBatch(messages=()), timeout_s=30)
-        except (Unauthenticated, Unavailable):
+        except Unauthenticated, Unavailable:
             return False
     return True
 

@@ -1,7 +1,5 @@
 """A member on its own, with real certificates, log and port, and without an engine."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The records that managers make at the leader about containers of other nodes."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import cast
 

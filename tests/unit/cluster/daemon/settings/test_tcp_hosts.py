@@ -1,7 +1,5 @@
 """Which TCP addresses are accepted, and what they need."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Which changes of a project reach its volume, on a real disk."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import sqlite3

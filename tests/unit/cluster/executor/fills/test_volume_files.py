@@ -1,7 +1,5 @@
 """How a project's files and their record are written to a volume, on a real disk."""
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import io

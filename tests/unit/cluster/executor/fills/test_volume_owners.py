@@ -1,7 +1,5 @@
 """Who may use the files in the volume of a project's path, on a real disk."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What a container gets of the archives of its project."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from msgspec.structs import replace

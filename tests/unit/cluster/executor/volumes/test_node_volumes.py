@@ -1,7 +1,5 @@
 """Which tasks a node refuses for a volume with other options; `test_room` has a real engine."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

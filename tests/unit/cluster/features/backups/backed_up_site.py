@@ -1,7 +1,5 @@
 """A cluster's state with services, their volumes and the backups of these."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Backs a volume up over simulated days."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

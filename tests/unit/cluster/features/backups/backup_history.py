@@ -1,7 +1,5 @@
 """Applies the rules of retention to the records of many runs, without files."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A leader and three nodes that make backups of real files, over real connections."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """The lab of the tests of backup runs."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A cluster in which tests lose nodes and recover their volumes."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable

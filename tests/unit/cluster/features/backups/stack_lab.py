@@ -1,7 +1,5 @@
 """Gives the lab of `backup_lab` a stack whose two services have one volume each."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

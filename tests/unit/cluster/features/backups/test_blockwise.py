@@ -3,8 +3,6 @@
 Files, rsync and connections are real, engines are not.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import os

@@ -1,7 +1,5 @@
 """Which backup a rollback with data returns to, after retries, rollbacks and removals."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path

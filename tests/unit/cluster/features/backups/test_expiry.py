@@ -1,7 +1,5 @@
 """Backups and snapshots expire if a restore has given up their data, and only then."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

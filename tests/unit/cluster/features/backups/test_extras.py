@@ -1,7 +1,5 @@
 """Nodes keep recent and hourly backups of whole runs, as long as nothing else needs the room."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

@@ -1,7 +1,5 @@
 """Each step of a restore of two volumes fails in turn, on real files and connections."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -1,7 +1,5 @@
 """A node renews the leases of all its tasks, however many volumes one of them has."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

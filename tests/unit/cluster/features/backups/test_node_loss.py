@@ -1,7 +1,5 @@
 """The forecast of a node's loss says what the leader then does."""
 
-from __future__ import annotations
-
 import json
 import random
 from typing import Any

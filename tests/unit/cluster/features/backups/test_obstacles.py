@@ -1,7 +1,5 @@
 """What would keep a stack from returning is named before its node is lost, and afterwards."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

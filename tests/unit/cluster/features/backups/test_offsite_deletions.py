@@ -1,7 +1,5 @@
 """A user cannot delete the off-site snapshot that a restore of the cluster would take."""
 
-from __future__ import annotations
-
 import pytest
 
 from cluster.errors import FailedPrecondition

@@ -1,7 +1,5 @@
 """What may be a destination, which snapshot is taken, and what a restored cluster does."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

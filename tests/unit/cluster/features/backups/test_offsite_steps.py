@@ -1,7 +1,5 @@
 """What the leader tells a worker that is to make an off-site backup."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock, Mock
 
 import msgspec

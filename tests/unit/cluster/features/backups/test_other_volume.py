@@ -1,7 +1,5 @@
 """A backup is restored into another volume, while its own volume and backups stay as they are."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 from unittest.mock import Mock

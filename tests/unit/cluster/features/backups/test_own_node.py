@@ -1,7 +1,5 @@
 """Where no other node could keep a backup, one that is asked for stays on the volume's node."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Pinned backups outlast later runs, a full disk and a move, for the stated time and no longer."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine
 from typing import Any

@@ -1,7 +1,5 @@
 """Which backup takes the place of a lost volume, and when the leader may take it by itself."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from typing import Any

@@ -1,7 +1,5 @@
 """A copy becomes a volume only as a checked clone, and an old volume keeps its data aside."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

@@ -4,8 +4,6 @@ released_steps.jsonl was encoded by the code of 0.7.0. It has each of that relea
 the required members, and with all members. On the wire they are MessagePack.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from pathlib import Path

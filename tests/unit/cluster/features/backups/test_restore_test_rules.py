@@ -1,7 +1,5 @@
 """When backups are verified, and what is kept and said of the result."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from cluster.features.backups.findings import restore_test_findings

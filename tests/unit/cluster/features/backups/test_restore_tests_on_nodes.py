@@ -1,7 +1,5 @@
 """What the container of a proof gets of its service and of a copy."""
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 

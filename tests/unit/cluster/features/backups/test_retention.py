@@ -3,8 +3,6 @@
 Files, rsync and connections are real.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """The leader rolls a stack back with its data, on real files, connections and small disks."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

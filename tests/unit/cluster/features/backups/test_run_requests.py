@@ -1,7 +1,5 @@
 """`stack backup run` starts nothing for a token."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

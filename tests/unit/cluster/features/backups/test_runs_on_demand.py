@@ -1,7 +1,5 @@
 """A backup run that a user asks for begins at once, and tells the user how it has ended."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """A restore waits for the real server of a container, and not for a temporary one."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The volumes of a stack are backed up in one run, and come back from one run."""
 
-from __future__ import annotations
-
 import re
 from functools import partial
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """The records of backups that earlier releases have stored keep their meaning."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

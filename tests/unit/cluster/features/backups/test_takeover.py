@@ -1,7 +1,5 @@
 """What is advised for the data of a manager whose loss leaves no leader."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

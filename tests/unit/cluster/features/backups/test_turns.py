@@ -1,7 +1,5 @@
 """One owner of stacks fills its share of each queue, and the work of another goes on."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine

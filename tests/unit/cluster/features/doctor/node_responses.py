@@ -1,7 +1,5 @@
 """Two nodes, and what they answer the doctor."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

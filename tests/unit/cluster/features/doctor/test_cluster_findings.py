@@ -1,7 +1,5 @@
 """Orders for nodes, and findings from the state and their responses."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

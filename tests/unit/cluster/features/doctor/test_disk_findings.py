@@ -1,7 +1,5 @@
 """When a disk counts as filling, how its parts are counted, and what the doctor says."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

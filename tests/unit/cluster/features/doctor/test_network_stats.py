@@ -1,7 +1,5 @@
 """The members of a network are queried for its counters; those without a response are listed."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import aclosing
 

@@ -1,7 +1,5 @@
 """A node runs each order of the leader once and reports the result, even in its next session."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections import Counter

@@ -1,7 +1,5 @@
 """Nodes get orders in their sessions, and their responses are collected until a timeout."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import aclosing
 

@@ -1,7 +1,5 @@
 """What becomes of a release after its command has ended, with the real reconcilers."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

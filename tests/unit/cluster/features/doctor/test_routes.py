@@ -1,7 +1,5 @@
 """The doctor's findings and the counters of a network, in the API's form."""
 
-from __future__ import annotations
-
 from cluster.model.messages.diagnosis import Finding
 from tests.compat.memory_node import MANAGER_ID, WORKER_ID, MemoryNode
 from tests.unit.cluster.api.api_client import Client

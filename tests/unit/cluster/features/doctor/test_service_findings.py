@@ -1,7 +1,5 @@
 """Services that do not run are found, with the reason and its node."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Storage that tasks on several nodes each have for themselves is found, if it should be one."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

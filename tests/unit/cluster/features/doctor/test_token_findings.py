@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 import pytest
 
 from cluster.features.doctor.findings.tokens import token_findings

@@ -1,7 +1,5 @@
 """A cluster's state on which tests run the commands and rules of previews."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Which names can become previews, and what previews and other stacks may not share."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Previews push no other stack out of a list or a limit, and send no alerts."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

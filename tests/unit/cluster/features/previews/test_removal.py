@@ -1,7 +1,5 @@
 """When a preview ends, what goes with it, and when its name is free again."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

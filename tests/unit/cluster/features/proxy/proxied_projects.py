@@ -1,7 +1,5 @@
 """Projects with domains, and the nodes and certificates that they need."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

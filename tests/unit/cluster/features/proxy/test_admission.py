@@ -1,7 +1,5 @@
 """A domain belongs to one service, by whatever request it gets its spec."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

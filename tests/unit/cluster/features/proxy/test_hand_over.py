@@ -1,7 +1,5 @@
 """The reverse proxy waits for the port of a site, and returns it when the site is rolled back."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Small images as files of a registry."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """A client of the routes for pushed images."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Limits for image manifests."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

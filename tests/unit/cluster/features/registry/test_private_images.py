@@ -1,7 +1,5 @@
 """A deploy token cannot run the private image of another stack, even with its digest."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Managers and a node's registry over real sockets and TLS."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json
@@ -170,7 +168,7 @@ async def test_only_the_leader_removes_unused_images(managers: list[Manager]) ->
 
 async def test_an_incomplete_blob_ends_the_connection(managers: list[Manager]) -> None:
     class Source(BlobSource):
-        async def chunks(self, digest: str, offset: int = 0) -> AsyncGenerator[BlobChunk, None]:
+        async def chunks(self, digest: str, offset: int = 0) -> AsyncGenerator[BlobChunk]:
             yield BlobChunk(size=len(LAYER), data=LAYER[:1000])
             raise Unavailable("no manager responds")
 

@@ -1,7 +1,5 @@
 """The API through which clients push images, and what a deploy token may push."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any

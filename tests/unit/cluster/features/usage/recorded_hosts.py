@@ -3,8 +3,6 @@
 Each host runs one container with process 4711, of 64 MiB at most, in a network of its own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final

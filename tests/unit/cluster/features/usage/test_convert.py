@@ -1,7 +1,5 @@
 """Container metrics have the names and labels of cAdvisor, so that its dashboards work."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

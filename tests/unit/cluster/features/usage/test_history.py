@@ -1,7 +1,5 @@
 """A node keeps a day of usage in bounded memory, in steps that are the same on all nodes."""
 
-from __future__ import annotations
-
 import tracemalloc
 
 import pytest

@@ -1,7 +1,5 @@
 """Usage is queried from all nodes, and several viewers share one query."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import aclosing
 

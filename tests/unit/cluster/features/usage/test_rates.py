@@ -1,7 +1,5 @@
 """Usage rates are the differences between two readings of counters."""
 
-from __future__ import annotations
-
 from cluster.features.usage.node.sampler import usage
 from cluster.model.ids import TaskId
 from cluster.model.messages.usage import HostCounters, TaskCounters, UsageCounters

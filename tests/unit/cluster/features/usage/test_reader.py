@@ -1,7 +1,5 @@
 """Counters of containers and hosts are read from the kernel's files, of both cgroup versions."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The usage of nodes and tasks in the API, and who may see which part of it."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A node reads its counters when a client needs them, and every 15 seconds for the history."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from pathlib import Path

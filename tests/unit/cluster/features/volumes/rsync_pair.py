@@ -1,7 +1,5 @@
 """Copies a directory with both ends of the real rsync."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Clients ask a volume's node what a delivery of their files would do."""
 
-from __future__ import annotations
-
 import hashlib
 import zlib
 

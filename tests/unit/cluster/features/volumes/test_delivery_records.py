@@ -1,7 +1,5 @@
 """A large record of deliveries is no file of a volume in use, and still travels with its data."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import itertools

@@ -1,7 +1,5 @@
 """A node that dies before any single change to its disk finishes or gives up an exchange whole."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import subprocess

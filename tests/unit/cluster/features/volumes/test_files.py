@@ -1,7 +1,5 @@
 """Volumes are copied with all attributes of their files, and damaged archives are detected."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

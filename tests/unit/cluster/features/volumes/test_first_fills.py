@@ -3,8 +3,6 @@
 The client's archive, files, disks and connections are real, engines are not.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

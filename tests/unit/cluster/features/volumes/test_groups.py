@@ -3,8 +3,6 @@
 The reconcilers are real. A move is its transactions, without the files.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A directory that was taken over stays the data, or is marked; files and mounts are real."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

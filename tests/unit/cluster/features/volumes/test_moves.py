@@ -1,7 +1,5 @@
 """A volume moves to another node completely or not at all."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

@@ -1,7 +1,5 @@
 """What nodes report of volumes decides which ones a move takes along; the reconcilers are real."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

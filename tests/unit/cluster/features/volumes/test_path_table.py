@@ -1,7 +1,5 @@
 """The table of a project's paths: who may write what, and what the leader keeps of it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

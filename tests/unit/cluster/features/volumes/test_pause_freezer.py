@@ -1,7 +1,5 @@
 """The pause guard with a real control group, in states that a real engine reaches too rarely."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Containers that are paused while their volumes are saved always resume."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import io

@@ -1,7 +1,5 @@
 """The volumes of all nodes, in the API's form."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

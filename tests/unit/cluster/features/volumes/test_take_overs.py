@@ -1,7 +1,5 @@
 """A volume takes over a directory of its node; files and connections are real, engines are not."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Transfers of volumes end cleanly when a leader, a client or a disk fails."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -1,7 +1,5 @@
 """Sends requests with a deploy token."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.unit.cluster.api.api_client import Client

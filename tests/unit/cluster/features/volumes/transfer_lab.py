@@ -1,7 +1,5 @@
 """A leader and two nodes with a volume: files, disks and connections are real, engines are not."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Nodes that carry out steps on real files, with engines that are fakes, and their leader."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

@@ -1,7 +1,5 @@
 """Names of services resolve in containers whose resolver has the option ``ndots``."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

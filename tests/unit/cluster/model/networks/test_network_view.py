@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 import msgspec
 
 from cluster.model.ids import NetworkId, NodeId, ServiceId, TaskId

@@ -1,7 +1,5 @@
 """Views can be sent as differences."""
 
-from __future__ import annotations
-
 import msgspec
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 import pytest
 
 from cluster.model.nodes.engine_version import keeps_internal_names, release

@@ -1,7 +1,5 @@
 """The times of schedules, also where clocks change."""
 
-from __future__ import annotations
-
 import zoneinfo
 from datetime import UTC, datetime
 

@@ -1,7 +1,5 @@
 """A step has the settings of its service, except for those that it sets itself."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

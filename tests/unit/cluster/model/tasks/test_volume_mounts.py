@@ -1,7 +1,5 @@
 """The volumes of a service."""
 
-from __future__ import annotations
-
 import time
 
 from cluster.model.ids import ServiceId

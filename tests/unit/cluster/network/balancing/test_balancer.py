@@ -1,7 +1,5 @@
 """Which UDP flows are deleted when a virtual address gets its first backend."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

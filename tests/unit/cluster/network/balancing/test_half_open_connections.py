@@ -1,7 +1,5 @@
 """Connections that are half open while their task is withdrawn from a balancer."""
 
-from __future__ import annotations
-
 import pytest
 
 from cluster.model.ids import TaskId

@@ -1,7 +1,5 @@
 """What is reported of a host's firewall: whether it lets everything through, or blocks ports."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

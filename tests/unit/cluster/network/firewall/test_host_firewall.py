@@ -1,7 +1,5 @@
 """The state of the iptables chain FORWARD."""
 
-from __future__ import annotations
-
 import pytest
 
 from cluster.network.firewall.host_firewall import ForwardChain, parse_forward_chain

@@ -1,7 +1,5 @@
 """How long responses of external resolvers are cached."""
 
-from __future__ import annotations
-
 import pytest
 from dnslib import NS, QTYPE, RCODE, RR, SOA, A, DNSRecord
 

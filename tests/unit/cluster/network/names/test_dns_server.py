@@ -1,7 +1,5 @@
 """The counts of queries, and the resolver's limits, filled over real sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

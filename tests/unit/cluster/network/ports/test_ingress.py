@@ -1,7 +1,5 @@
 """Which ports the host reserves, and which UDP flows go when ports or their tasks change."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """``stack audit``: its request and its table."""
 
-from __future__ import annotations
-
 import json
 
 from tests.unit.stack.cli.audit_entries import change, entry

@@ -1,7 +1,5 @@
 """`stack token` explains the permissions that it grants."""
 
-from __future__ import annotations
-
 from cluster.model.token import GRANTABLE
 from stack.cli.access.token import _RISKS
 from tests.unit.stack.cli.command_line import Cli

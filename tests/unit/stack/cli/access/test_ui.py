@@ -4,8 +4,6 @@
 it opens.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

@@ -1,7 +1,5 @@
 """What `stack build` asks of Docker's client; tests/e2e/images/test_builds.py has real builders."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

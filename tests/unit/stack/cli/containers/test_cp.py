@@ -1,7 +1,5 @@
 """`stack cp` with unusual paths, between two directories; one of them plays a container."""
 
-from __future__ import annotations
-
 import io
 import os
 import tarfile

@@ -1,7 +1,5 @@
 """`stack exec` over each kind of connection, against a manager that reaches another node."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

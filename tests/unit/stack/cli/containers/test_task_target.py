@@ -1,7 +1,5 @@
 """The task that is meant by an argument of `stack exec`, `cp` and `attach`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Requests and usage errors of `stack cluster ca|lock|unlock`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """`stack status` as data, also after the client of a deployment was killed."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """How Docker's client is called for a build."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

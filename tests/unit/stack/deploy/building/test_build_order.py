@@ -1,7 +1,5 @@
 """Which builds an image needs, in which order, and what is read from Dockerfiles for that."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Which deployments begin with a backup, and of which volumes."""
 
-from __future__ import annotations
-
 from copy import deepcopy
 from typing import Any
 

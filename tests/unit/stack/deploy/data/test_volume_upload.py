@@ -1,7 +1,5 @@
 """The archive of a local path shows one moment of it, or is not completed."""
 
-from __future__ import annotations
-
 import io
 import os
 import socket

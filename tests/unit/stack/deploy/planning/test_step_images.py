@@ -1,7 +1,5 @@
 """Steps get the digests of images that were built and pushed for the project."""
 
-from __future__ import annotations
-
 import json
 
 from stack.deploy.building.build import pin_images

@@ -1,7 +1,5 @@
 """A stack is removed while leadership changes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Commands neither count the crashes before a restore, nor advise an image that it has outdated."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest.mock import Mock
 

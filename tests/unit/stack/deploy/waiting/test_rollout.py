@@ -1,7 +1,5 @@
 """Following an atomic deployment: its messages and its result."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 
