@@ -56,13 +56,12 @@ class Released:
 
     def candidates(self, state: ClusterState, service: Service, protocol: str) -> Iterator[int]:
         """Yield the dynamic ports that no other service has."""
-        given = state.services.index("port")
+        own = map(port_key, service.endpoint.ports)
+        of_others = set(state.services.index("port")).difference(own, self._keys)
         tunnels = tunnel_ports(state) if protocol == "udp" else {}
         for number in range(FIRST_DYNAMIC_PORT, LAST_DYNAMIC_PORT + 1):
             key = f"{number}/{protocol}"
-            holder_ids = given.get(key, ())
-            is_of_others = bool(holder_ids) and service.id not in holder_ids
-            if number in tunnels or (is_of_others and key not in self._keys):
+            if number in tunnels or key in of_others:
                 continue  # most are passed over here, without a search
             users = self.holders(state, "port", key) + self.holders(state, "host port", key)
             if all(one.id == service.id for one in users):

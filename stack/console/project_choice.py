@@ -120,5 +120,6 @@ def stack_argument(command: Function) -> Function:
         return command(*arguments, stack=stack_here() if stack is None else stack, **options)
 
     if run.__doc__:
-        run.__doc__ += "\n\n    STACK defaults to the compose project in this directory."
+        default = "STACK defaults to the compose project in this directory."
+        run.__doc__ = f"{run.__doc__.rstrip()}\n\n{default}"
     return click.argument("stack", required=False, default=None)(run)

@@ -26,7 +26,7 @@ def test_lists_and_maps_of_values_are_equivalent(text: str) -> None:
         ('{"foo":["a"]}', "invalid filter 'foo'"),
         ('{"name":"a"}', "filters: name: expected"),
         ('{"name":[1]}', "filters: name: expected"),
-        ('{"name":' * 3000, "not valid JSON: maximum recursion depth"),
+        ('{"name":' * 100_000, "not valid JSON: Stack overflow"),
     ],
 )
 def test_an_invalid_filter_is_rejected(text: str, message: str) -> None:

@@ -132,7 +132,7 @@ def calls_of(shape: str, count: int) -> Counter[str]:
     with no_garbage_collection(), cProfile.Profile(builtins=False) as profile:
         live_through(SHAPES[shape], count)
     calls: Counter[str] = Counter()
-    for one in profile.getstats():
+    for one in (one for one in profile.getstats() if not isinstance(one.code, str)):  # not of C
         calls[f"{one.code.co_filename.rpartition('/')[2]} {one.code.co_qualname}"] += one.callcount
     return calls
 

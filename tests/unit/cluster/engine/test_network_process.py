@@ -103,7 +103,9 @@ async def test_the_end_of_the_network_process_is_noticed(tmp_path: Path) -> None
         await client.wait_stopped()
     served: asyncio.Queue[asyncio.StreamWriter] = asyncio.Queue()
     async with (
-        await asyncio.start_unix_server(lambda _, writer: served.put_nowait(writer), path),
+        await asyncio.start_unix_server(
+            lambda _, writer: served.put_nowait(writer), path, cleanup_socket=False
+        ),
         asyncio.TaskGroup() as group,
     ):
         waiting = group.create_task(client.wait_stopped())

@@ -68,7 +68,7 @@ def test_false_differs_from_absent() -> None:
         (b"{bad", "not valid JSON"),
         (b"{} x", "not valid JSON"),
         (b"[]", "must be a JSON object"),
-        (b'{"Name":' * 3000, "not valid JSON: maximum recursion depth"),
+        (b'{"Name":' * 100_000, "not valid JSON: Stack overflow"),
         (b'{"Name":1}', "Name: expected `str`, got `int`"),
         (
             b'{"tasktemplate":{"containerspec":{"env":["A=1",2]}}}',

@@ -211,7 +211,7 @@ async def test_an_address_that_the_host_lacks_is_logged_with_a_fix(
         async with server.serving(tmp_path / "again.sock", [TcpEndpoint("192.0.2.1", 2376)]):
             await asyncio.sleep(0)
     [line] = logged
-    assert "requested address" in line["error"]
+    assert "192.0.2.1" in line["error"]
     assert line["remedy"] == (
         "run 'ip address' to check that this host has 192.0.2.1, or change --host"
     )

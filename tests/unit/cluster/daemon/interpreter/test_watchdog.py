@@ -105,7 +105,7 @@ def test_a_daemon_that_hangs_stops_pinging_and_shows_where(systemd, step, settin
     said, _ = process.communicate(timeout=60)
     assert process.returncode == -signal.SIGABRT
     assert "in daemon" in said
-    assert said.count("most recent call first") == 2  # both threads
+    assert said.count("hread 0x") == 2  # both threads
 
 
 @pytest.mark.parametrize(

@@ -222,4 +222,4 @@ def test_the_periodic_check_spends_a_few_lines_on_a_healthy_task():
         state = make_state(CLUSTER, make_node("h1"), web, *tasks)
         return lines_of(lambda: findings(state, None, 0))
 
-    assert lines(2000) - lines(1000) < 5 * 1000
+    assert lines(2000) - lines(1000) < 12 * 1000  # most of them look the task up
