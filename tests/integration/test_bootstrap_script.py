@@ -70,3 +70,15 @@ def test_a_second_run_waits_until_the_first_has_installed(busybox: Path) -> None
         runs = list(pool.map(run_script, [busybox.parent] * 2))
     assert [done.returncode for done in runs] == [0, 0], runs
     assert sum("installing: busybox-static" in done.stderr for done in runs) == 1
+
+
+def test_the_fetched_python_is_the_projects_and_trusts_this_machines_authorities(
+    tmp_path: Path,
+) -> None:
+    run(str(ROOT / "scripts/fetch-python"), str(tmp_path / "python"))
+    program = (
+        "import compression.zstd, ensurepip, sqlite3, ssl, sysconfig;"
+        "print(sysconfig.get_python_version(), ssl.get_default_verify_paths().openssl_capath)"
+    )
+    said = run(str(tmp_path / "python/bin/python3"), "-c", program).stdout
+    assert said.split() == [(ROOT / ".python-version").read_text().strip(), "/etc/ssl/certs"]

@@ -68,7 +68,7 @@ def interpreter_files(architecture: str, cache: Path) -> Tree:
             if name.startswith("info/licenses/"):
                 tree[f"licenses/{pin.name}/{name.removeprefix('info/licenses/')}"] = file
             elif _TAKEN.fullmatch(name) and not _LEFT_OUT.fullmatch(name):
-                moved = _relocated(file.content, prefixes[name])
+                moved = relocated(file.content, prefixes[name])
                 tree[f"python/{name}"] = file._replace(content=_stripped(moved))
     return tree
 
@@ -87,7 +87,7 @@ def _conda_files(package: bytes) -> Tree:
     return tree
 
 
-def _relocated(content: bytes, prefix: str | None) -> bytes:
+def relocated(content: bytes, prefix: str | None) -> bytes:
     """Replace the directory of conda-forge's build, below /home, by ones that belong to root.
 
     The interpreter finds its own files from where it is. In texts the directory matters for the
