@@ -128,7 +128,8 @@ class ClusterSide(Side):
 
     def deploy(self, timeout_s: int) -> Done:
         options = ("--atomic", "--strict", "--timeout", str(timeout_s))
-        return self.command("deploy", *options, *self._more_options, *NO_REGISTRY)
+        # Without its name, a site would be refused as the twin of one that has started first.
+        return self.command("deploy", *options, *self._more_options, *NO_REGISTRY, self.name)
 
     def back_up(self) -> None:
         output_of(

@@ -1,5 +1,6 @@
 """Kills `stack migrate` when one of its phases begins."""
 
+import ctypes
 import os
 import signal
 import time
@@ -9,6 +10,7 @@ from contextlib import contextmanager
 from stack.features.migrate.record import RUNS
 from tools.workloads.compose_server import OLD_SERVER, ComposeProject
 
+PIDFD_SEND_SIGNAL = 424  # conda-forge's Python has no function for this system call
 LOG_PAUSE_S = 0.005
 
 
@@ -50,6 +52,6 @@ def kill_on_both_sides(site: ComposeProject, phase: str, *options: str) -> None:
             time.sleep(LOG_PAUSE_S)
         inner_pid = (runs / f"{site.name}.pid").read_text().strip()
         process = os.open(server / "proc" / inner_pid, os.O_RDONLY)
-        signal.pidfd_send_signal(process, signal.SIGKILL)
+        assert ctypes.CDLL(None).syscall(PIDFD_SEND_SIGNAL, process, signal.SIGKILL, None, 0) == 0
         os.close(process)
         os.killpg(command.pid, signal.SIGKILL)
