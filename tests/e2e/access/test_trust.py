@@ -439,7 +439,8 @@ def _(stage: Stage, trial: Trial) -> None:
             try:
                 page(method, path, body)
             except HTTPError as error:
-                return error.code
+                with error:
+                    return error.code
             return 200
 
         def set_availability(wanted: str) -> int:
