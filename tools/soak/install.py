@@ -162,6 +162,8 @@ class NewUser:
         pip = (sys.executable, "-m", "pip", f"--python={environment}/bin/python", "install")
         run(*pip, "--no-index", f"--find-links={self._mirror}/wheels", self._installer)
         (self._directory / "bin").mkdir()
+        python = Path(sys.executable).resolve()  # uv cannot download one in the lab
+        (self._directory / "bin" / python.name).symlink_to(python)
         (self._directory / "bin" / self._installer).symlink_to(
             environment / "bin" / self._installer
         )
