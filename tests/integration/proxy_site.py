@@ -107,7 +107,7 @@ class Site:
         [config] = self.shop.state.configs
         text = config.spec.data.decode().replace(DIRECTORY, f"{self.top}/task/0")
         text = text.replace("/run/secrets/own-0", str(Path("site.pem").absolute()))
-        text = text.replace(":2020", f":{free_port()}")  # first, as a free port may begin like it
+        text = re.sub(r":2020\b", f":{free_port()}", text)  # the authority's port may begin like it
         text = text.replace('":80"', f'"{HERE}:{self.http}"')
         (self.top / "caddy.json").write_text(text.replace('":443"', f'"{HERE}:{self.https}"'))
         caddy = (str(tool("caddy") / "bin/caddy"), "run", "--config", f"{self.top}/caddy.json")
