@@ -1,6 +1,7 @@
 """Keeps a service and a run of its own command from writing to the same data at once.
 
-A run is a one-off task, as from ``stack run``.
+A run is a one-off task, as from ``stack run``. A database's server with other options counts as
+the service's own command.
 
 Both would be servers on the same files. Whichever comes second waits: the scheduler gives it no
 node, and the agent checks again before it starts a container. A run with another command, such as

@@ -63,6 +63,7 @@ _CHORES: Final = frozenset((
     "test", "[", "for", "done", "fi",
 ))  # fmt: skip
 _START_SCRIPT: Final = re.compile(r".*entrypoint.*|run\.sh|start\.sh")
+_ONLY_PRINTING: Final = frozenset(("--version", "-V", "--help", "-?"))
 _COMMAND_END: Final = re.compile(r"[;&|\n()`]")
 _QUOTES: Final = re.compile("[\"']")
 
@@ -111,6 +112,16 @@ def role_of(image: str, command: Sequence[str] = ()) -> Role:
         return "client"
     names = ("/".join(parts[start:]) for start in range(len(parts)))
     return "unknown" if _IMAGES.isdisjoint(names) else "server"
+
+
+def names_server(command: Sequence[str]) -> bool:
+    """Whether a command in a database's image certainly starts the server.
+
+    It then has the server's name, or only options, which the image's entrypoint passes on.
+    """
+    if not command or not _ONLY_PRINTING.isdisjoint(command):
+        return False
+    return command[0].startswith("-") or not _SERVERS.isdisjoint(_programs(command))
 
 
 def has_database_files(names: Iterable[str]) -> bool:

@@ -12,7 +12,7 @@ from cluster.commands.limited_ports import limit_warnings
 from cluster.model.networks.attachment import Attachment
 from cluster.model.networks.ipv6 import named_by
 from cluster.model.services.endpoint import NetworkAttachment
-from cluster.model.services.service import NetworkAttachmentConfig, ServiceSpec, TaskSpec
+from cluster.model.services.service import NetworkAttachmentConfig, TaskSpec
 from cluster.model.spec_struct import kept
 from cluster.model.tasks.task import ContainerStatus, Task, TaskStatus
 from cluster.model.tasks.task_state import TaskState
@@ -36,7 +36,7 @@ def task_json(task: Task, state: ClusterState, *, with_swap: bool = False) -> di
         shown["Name"] = task.name
         if ports := port_settings_of(task.service_labels):  # no service shows them
             shown["Labels"] = {EXTENSION_LABEL: label_text(Extensions(ports=ports))}
-        shown |= kept(StackyardPortWarnings=_port_warnings(task, state))
+        shown |= kept(StackyardPortWarnings=list(limit_warnings(state, task.service_spec, None)))
     shown |= kept(Slot=task.slot, NodeID=task.node_id)
     shown |= kept(RemovedNodeName=_name_of_removed_node(task, state))
     shown["Status"] = _status(_with_container(task.status))
@@ -56,17 +56,6 @@ def task_json(task: Task, state: ClusterState, *, with_swap: bool = False) -> di
     if task.is_of_job:
         shown["JobIteration"] = kept(Index=task.job_iteration)
     return shown
-
-
-def _port_warnings(task: Task, state: ClusterState) -> list[str]:
-    """Name the ports of a one-off task that its networks close."""
-    spec = ServiceSpec(
-        name=task.service_name,
-        labels=task.service_labels or {},
-        task_template=task.spec,
-        endpoint_spec=task.endpoint_spec,
-    )
-    return list(limit_warnings(state, spec, None))
 
 
 def _name_of_removed_node(task: Task, state: ClusterState) -> str:

@@ -56,9 +56,53 @@ class _Files(NamedTuple):
 def added_writers(change: ServiceChange) -> Iterator[Loss]:
     """Yield a loss for each volume or path that would get such a writer."""
     losses: dict[str, Loss] = {}
-    for loss in (*_renamed(change), *_second_servers(change), *_of_other_stacks(change)):
+    for loss in (*_renamed(change), *second_servers(change), *volumes_of_other_stacks(change)):
         losses.setdefault(loss.name, loss)
     yield from losses.values()
+
+
+def second_servers(change: ServiceChange) -> Iterator[Loss]:
+    """Yield the files on which two servers would run that have not done so before."""
+    state = change.state
+    changed = [files for one in change.services for files in _files_of(state, one)]
+    if not changed:
+        return
+    by_volume: dict[str, list[_Files]] = {}
+    for service in state.services:
+        for files in _files_of(state, service):
+            if files.location is not None:
+                by_volume.setdefault(files.location.volume, []).append(files)
+    for own in changed:
+        others = by_volume[own.location.volume] if own.location is not None else []
+        for other in others:
+            if _are_in_conflict(state, own, other) and not _were_in_conflict(change, own, other):
+                yield _server_loss(own, other)
+                break
+
+
+def volumes_of_other_stacks(change: ServiceChange) -> Iterator[Loss]:
+    """Yield the volumes that a stack begins to write to as its own, although they are another's."""
+    if not change.stack:
+        return
+    claimed: dict[Storage, Service] = {}
+    for service in change.services:
+        written = (one for one in _declared_by(service) if one.may_be_written)
+        claimed.update((one.storage, service) for one in written)
+    for service in change.before.services.find("stack", change.stack) if claimed else ():
+        for storage in written_by(service):
+            claimed.pop(storage, None)
+    for other in change.state.services if claimed else ():
+        if stack_of(other.spec.labels) in {"", change.stack}:
+            continue
+        for storage in (one.storage for one in _declared_by(other) if one.storage in claimed):
+            service = claimed[storage]
+            if _is_of_stack(change, storage.name) or are_apart(change.state, service, other):
+                continue
+            text = (
+                f"service {service.spec.name} writes to {storage}, which is another stack's. Give"
+                " the volume another name, or declare it as `external: true` to share it"
+            )
+            yield loss_of("writer", service, storage, text)
 
 
 def _renamed(change: ServiceChange) -> Iterator[Loss]:
@@ -84,25 +128,6 @@ def _is_same_program(old: ServiceSpec, new: ServiceSpec) -> bool:
     # An image that is built has the name of its service.
     places = [{(m.source, m.target) for m in mounts_of(one.task_template)} for one in (old, new)]
     return places[0] == places[1]
-
-
-def _second_servers(change: ServiceChange) -> Iterator[Loss]:
-    """Yield the files on which two servers would run that have not done so before."""
-    state = change.state
-    changed = [files for one in change.services for files in _files_of(state, one)]
-    if not changed:
-        return
-    by_volume: dict[str, list[_Files]] = {}
-    for service in state.services:
-        for files in _files_of(state, service):
-            if files.location is not None:
-                by_volume.setdefault(files.location.volume, []).append(files)
-    for own in changed:
-        others = by_volume[own.location.volume] if own.location is not None else []
-        for other in others:
-            if _are_in_conflict(state, own, other) and not _were_in_conflict(change, own, other):
-                yield _server_loss(own, other)
-                break
 
 
 def _files_of(state: ClusterState, service: Service) -> list[_Files]:
@@ -170,31 +195,6 @@ def _server_loss(own: _Files, other: _Files) -> Loss:
         f" them: {advice}"
     )
     return loss_of("writer", own.server, mounted.storage, text)
-
-
-def _of_other_stacks(change: ServiceChange) -> Iterator[Loss]:
-    """Yield the volumes that a stack begins to write to as its own, although they are another's."""
-    if not change.stack:
-        return
-    claimed: dict[Storage, Service] = {}
-    for service in change.services:
-        written = (one for one in _declared_by(service) if one.may_be_written)
-        claimed.update((one.storage, service) for one in written)
-    for service in change.before.services.find("stack", change.stack) if claimed else ():
-        for storage in written_by(service):
-            claimed.pop(storage, None)
-    for other in change.state.services if claimed else ():
-        if stack_of(other.spec.labels) in {"", change.stack}:
-            continue
-        for storage in (one.storage for one in _declared_by(other) if one.storage in claimed):
-            service = claimed[storage]
-            if _is_of_stack(change, storage.name) or are_apart(change.state, service, other):
-                continue
-            text = (
-                f"service {service.spec.name} writes to {storage}, which is another stack's. Give"
-                " the volume another name, or declare it as `external: true` to share it"
-            )
-            yield loss_of("writer", service, storage, text)
 
 
 def _declared_by(service: Service) -> list[Mounted]:

@@ -14,8 +14,10 @@ from cluster.commands.stack_revisions import has_services
 from cluster.model.ids import NodeId
 from cluster.model.messages.closed_ports import FEATURE, PortsOrder, PortsReport
 from cluster.model.nodes.node import Node
-from cluster.model.services.service import Service, numbers_of
+from cluster.model.services.endpoint import PortConfig
+from cluster.model.services.service import Service, ServiceSpec, numbers_of
 from cluster.model.stack import stack_of
+from cluster.model.tasks.task import Task
 from cluster.store.change import Change, Deleted
 from cluster.store.proxy import is_proxy
 from cluster.store.state import ClusterState, port_key
@@ -47,10 +49,13 @@ def new_ports(before: ClusterState, changes: Iterable[Change]) -> list[NewPort]:
 
     The ports of web sites and of the reverse proxy are meant to be public.
     """
-    written = (change.item for change in changes if not isinstance(change, Deleted))
-    services = {item.id: item for item in written if isinstance(item, Service)}
-    sites = (service for service in services.values() if not is_proxy(service.spec))
-    ports = (port for service in sites for port in _unchosen_ports(service))
+    written = {one.item.id: one.item for one in changes if not isinstance(one, Deleted)}
+    ports: list[NewPort] = []
+    for item in written.values():
+        if isinstance(item, Service) and not is_proxy(item.spec):
+            ports += _unchosen_ports(item.spec, item.endpoint.ports)
+        elif isinstance(item, Task) and item.one_off is not None and item.id not in before.tasks:
+            ports += _unchosen_ports(item.service_spec, item.service_spec.ports)
     return [port for port in ports if not _is_published(before, port)]
 
 
@@ -89,14 +94,13 @@ def opening_rule(firewall: str, port: str) -> str:
     return rule.format(port=port, number=number, protocol=protocol)
 
 
-def _unchosen_ports(service: Service) -> Iterator[NewPort]:
+def _unchosen_ports(spec: ServiceSpec, published: Sequence[PortConfig]) -> Iterator[NewPort]:
     """Yield the ports that have no address and no allowed sources, and are not labelled public."""
-    spec = service.spec
-    if not service.endpoint.ports:
+    if not published:
         return
     chosen = {numbers_of(one) for one in port_settings_of(spec.labels) if one.host_ips}
     named = frozenset(spec.ports)
-    for port in service.endpoint.ports:
+    for port in published:
         # In mode host, an engine may choose the number when it starts the container.
         if port.published_port in {0, HTTP_PORT, HTTPS_PORT}:
             continue

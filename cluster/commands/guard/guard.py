@@ -8,7 +8,11 @@ has sent it. What the leader does by itself, such as an automatic rollback, does
 from collections.abc import Iterator
 from typing import Final
 
-from cluster.commands.guard.added_writers import added_writers
+from cluster.commands.guard.added_writers import (
+    added_writers,
+    second_servers,
+    volumes_of_other_stacks,
+)
 from cluster.commands.guard.empty_volumes import empty_volumes
 from cluster.commands.guard.ended_backups import ended_backups
 from cluster.commands.guard.hidden_data import hidden_data
@@ -17,6 +21,8 @@ from cluster.commands.guard.left_data import left_data
 from cluster.commands.guard.lost_domains import lost_domains, lost_passwords, removed_domains
 from cluster.commands.guard.opened_ports import opened_ports
 from cluster.commands.guard.service_change import ServiceChange
+from cluster.model.services.service import Service
+from cluster.model.stack import stack_of
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.losses import OPENING, Loss, LossKind
@@ -41,6 +47,20 @@ def note_losses(tx: Transaction, change: ServiceChange) -> tuple[str, ...]:
 def note_removal(tx: Transaction, before: ClusterState, stack: str) -> None:
     """Add the losses of removing services: only a password that the remaining ones rely on."""
     tx.losses += lost_passwords(ServiceChange(before, tx.state, stack, names=()))
+
+
+def note_run(tx: Transaction, run: Service, *, is_server: bool) -> None:
+    """Add the losses of a one-off task with the settings of `run`.
+
+    It takes nothing from its service. But a volume that it creates would let the next deployment
+    pass. A task that `is_server` may run its service's own program; any other is a mere tool.
+    """
+    stack = stack_of(run.spec.labels)
+    change = ServiceChange(tx.state, tx.state, stack, (run.spec.name,), unnamed=(), one_off=run)
+    losses = [*empty_volumes(change), *volumes_of_other_stacks(change)]
+    if is_server:
+        losses += second_servers(change)
+    tx.losses += (loss for loss in losses if _needs_consent(change, loss))
 
 
 def _losses_of(change: ServiceChange) -> Iterator[Loss]:

@@ -18,7 +18,7 @@ class Declined(NamedTuple):
 
 
 class ServiceChange(NamedTuple):
-    """A deployment, a rollback, or the change of a single service.
+    """A deployment, a rollback, the change of a single service, or the start of a one-off task.
 
     `unnamed` has the stack's services that the compose files or the revision no longer have. It is
     None if the client does not tell, as Docker's, which sends one request for each service.
@@ -32,10 +32,13 @@ class ServiceChange(NamedTuple):
     leaving: Collection[str] = ()  # services that are still in `state`, and are pruned next
     declined: Declined = Declined()
     is_rollback: bool = False
+    one_off: Service | None = None  # the settings of a one-off task, which no stored service has
 
     @property
     def services(self) -> list[Service]:
         """The services that it creates or updates, as they are afterwards."""
+        if self.one_off is not None:
+            return [self.one_off]
         return list(filter(None, map(self.state.service_by_name, self.names)))
 
     @property

@@ -13,12 +13,14 @@ from msgspec.structs import replace
 
 from cluster.commands.access.token_scope import registry_of
 from cluster.commands.deployments.stacks import Deployment, create_objects, with_file_ids
+from cluster.commands.guard.guard import note_run
 from cluster.commands.networks import remove_network
 from cluster.commands.secrets_configs import remove_file
 from cluster.commands.service_validation import validate_service_spec
 from cluster.commands.stack_revisions import has_services
 from cluster.errors import AlreadyExists, ClusterError, FailedPrecondition, InvalidArgument
 from cluster.features.run import ports
+from cluster.locality.databases import is_database_service
 from cluster.locality.runs import tasks_at_work, why_not_beside
 from cluster.locality.storage import has_storage_of_slots, storage_map, uses_of
 from cluster.model.ids import NewId, NodeId, ServiceId, TaskId
@@ -38,6 +40,7 @@ from cluster.orchestrator.slots import with_desired_state
 from cluster.rules.extensions import decode_extensions
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.databases import names_server
 from stack.engine_api.extensions import Extensions, NetworkExtensions, label_text
 from stack.engine_api.well_known import ATTACHED, DETACHED, EXTENSION_LABEL, RUN_LABEL
 
@@ -97,6 +100,8 @@ def create_run(tx: Transaction, wanted: Deployment, new_id: NewId, options: RunO
     service = Service(id=ServiceId(task_id), meta=Meta(), spec=spec, spec_version=version)
     if options.has_ports and not stands_in_for:
         ports.check_free(tx.state, service, origin)
+    is_server = options.has_own_command or _is_server(tx.state, spec, origin)
+    note_run(tx, service, is_server=is_server)
     # This task may use what other runs have made, so that must stay until it has ended too.
     shared = _made_by_runs(tx.state, stack)
     one_off = OneOff(
@@ -104,7 +109,7 @@ def create_run(tx: Transaction, wanted: Deployment, new_id: NewId, options: RunO
         made=tuple(sorted({*made.networks, *made.secrets, *made.configs, *shared})),
         is_detached=options.is_detached,
         ends_with_stack=has_services(tx.state, stack),
-        is_sole_writer=_is_sole_writer(spec, origin, has_own_command=options.has_own_command),
+        is_sole_writer=is_server and (origin is None or _writes_alone(origin)),
         shares_paths=origin is not None and origin.shares_paths,
         has_service=origin is not None,
         name=options.name,
@@ -244,20 +249,22 @@ def _with_service_id(mount: Mount, service_id: str) -> Mount:
     return replace(mount, source=mount.source.replace(".Service.ID", f'"{service_id}"'))
 
 
-def _is_sole_writer(spec: ServiceSpec, origin: Service | None, *, has_own_command: bool) -> bool:
-    """Whether a run must be the only task that writes to its data.
-
-    That is so if it has the command of a service whose tasks never share data: the service has one
-    task, or each of its slots has separate storage.
-    """
-    if origin is None:
-        return has_own_command
+def _is_server(state: ClusterState, spec: ServiceSpec, origin: Service | None) -> bool:
+    """Whether a run has the command of its service, or starts its database with other options."""
     run = spec.task_template.container
-    own = origin.spec.task_template.container
-    if not has_own_command and (run.command, run.args) != (own.command, own.args):
+    if origin is not None:
+        own = origin.spec.task_template.container
+        if (run.command, run.args) == (own.command, own.args):
+            return True
+    if not names_server((*run.command, *run.args)):
         return False
-    has_one_task = is_single(origin.spec) and origin.spec.replicas_when_started <= 1
-    return has_one_task or has_storage_of_slots(origin)
+    return is_database_service(state, origin.spec if origin is not None else spec)
+
+
+def _writes_alone(service: Service) -> bool:
+    """Whether a service's tasks never share data: it has one, or each slot has separate storage."""
+    has_one_task = is_single(service.spec) and service.spec.replicas_when_started <= 1
+    return has_one_task or has_storage_of_slots(service)
 
 
 def _with_idle_volumes(state: ClusterState, task: Task, origin: Service) -> Task:

@@ -13,7 +13,7 @@ from cluster.model.meta import Meta
 from cluster.model.services.container import Driver
 from cluster.model.services.endpoint import EndpointSpec, NetworkAttachment, PortConfig, VirtualIp
 from cluster.model.services.resources import GenericResource
-from cluster.model.services.service import ModeName, ServiceMode, TaskSpec
+from cluster.model.services.service import ModeName, ServiceMode, ServiceSpec, TaskSpec
 from cluster.model.spec_struct import Labels, ObjectStruct
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
@@ -115,7 +115,7 @@ class OneOff(ObjectStruct, frozen=True, kw_only=True, gc=False):
     made: tuple[str, ...] = ()  # IDs of networks, secrets and configs that are removed with it
     is_detached: bool = False
     ends_with_stack: bool = False  # its stack had services when it was created
-    is_sole_writer: bool = False  # it has the command of a service whose data takes one writer
+    is_sole_writer: bool = False  # it runs the server of a service whose data takes one writer
     shares_paths: bool = False  # copied from that service
     has_service: bool = False  # that service was deployed when the task was created
     name: str = ""  # of the task and its container, if the user has chosen one
@@ -193,6 +193,16 @@ class Task(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="task", tag_fi
             generated = f"{self.service_name}-run-{self.id[:_ID_CHARACTERS_IN_NAME]}"
             return self.one_off.name or generated
         return f"{self.service_name}.{self.slot or self.node_id}"
+
+    @property
+    def service_spec(self) -> ServiceSpec:
+        """What the task has of its service's spec; a one-off task has no other record of it."""
+        return ServiceSpec(
+            name=self.service_name,
+            labels=self.service_labels or {},
+            task_template=self.spec,
+            endpoint_spec=self.endpoint_spec,
+        )
 
     @property
     def container_name(self) -> str:

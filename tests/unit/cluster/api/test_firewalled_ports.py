@@ -155,6 +155,18 @@ async def test_no_node_is_asked_about_a_port_that_is_settled(api, host, wanted) 
     assert host.orders == 0
 
 
+@pytest.mark.with_features
+async def test_the_port_of_a_one_off_task_is_judged_as_that_of_a_service(api, host) -> None:
+    runs = "/stackyard/runs?ports=1"
+    body = {"Services": [{"Spec": spec(8080)}]}
+    assert await refused(api, runs, body) == ["8080"]
+    assert await api("GET", "/tasks") == (200, [])
+    assert await refused(api, runs, {"Services": [{"Spec": with_setting(host_ips=["::1"])}]}) == []
+    assert await refused(api, "/stackyard/runs", body) == [], "it publishes nothing"
+    _, made = await api("POST", f"{runs}&accept=8080", body)
+    assert (await api("DELETE", f"/stackyard/runs/{made['ID']}"))[0] == 204
+
+
 async def test_a_node_that_cannot_read_its_firewall_blocks_nothing(api, host) -> None:
     host.has_network_process = False
     assert await refused(api, "/services/create", spec(8080)) == []

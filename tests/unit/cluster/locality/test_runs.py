@@ -75,6 +75,38 @@ def test_such_a_run_is_refused_beside_the_service_and_one_with_another_command_i
     assert [task.spec.container.image for task in model.running("db")] == ["db:2"]
 
 
+@pytest.mark.parametrize(
+    "command",
+    [
+        ("mysqld", "--skip-grant-tables"),
+        ("--skip-grant-tables",),
+        ("sh", "-c", "mysqld_safe & sleep 9; mysql"),
+    ],
+)
+def test_a_database_is_not_started_again_with_other_options(command: tuple[str, ...]) -> None:
+    model, db = ReportingHosts(), mounting("db", volume("data"), image="mysql:9")
+    model.deploy(db)
+    with pytest.raises(FailedPrecondition, match="run `stack stop db` first"):
+        run(model, db, *command)
+
+
+@pytest.mark.parametrize(
+    ("image", "command"),
+    [
+        ("mysql:9", ("mysqld", "--version")),
+        ("mysql:9", ("mysqld", "--verbose", "--help")),
+        ("mysql:9", ("bash",)),
+        ("mysql:9", ("env",)),
+        ("mysql:9", ("du", "/data")),
+        ("shop", ("sh", "-c", "redis-server & pytest")),
+    ],
+)
+def test_a_run_that_serves_no_files_works_beside_the_service(image, command) -> None:
+    model, db = ReportingHosts(), mounting("db", volume("data"), image=image)
+    model.deploy(db)
+    assert run(model, db, *command).status.state is TaskState.RUNNING
+
+
 def test_the_node_is_told_enough_to_keep_such_a_run_and_its_service_apart() -> None:
     model, db = ReportingHosts(), mounting("db", volume("data"))
     repair = run(model, db)
