@@ -3,11 +3,13 @@
 A preview runs a branch's code, often for other people to see. What a user keeps out of git holds
 production's credentials, so each such file is a loss, unless it is *named for previews*: by
 ``--env-file``, or by the word "preview" in its name or in that of the compose file that refers to
-it. `stack.console.preview_values` lists the files. No message has a value.
+it. `preview_values` lists the files, and `preview_credentials` those in mounted directories. The
+output of a secret's ``x-command`` counts as such a file. No message has a value.
 """
 
 import os
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 from typing import Final
 
@@ -17,7 +19,8 @@ from stack.compose.loader import Loaded
 from stack.compose.resolve import Options, Resolved, resolve
 from stack.compose.source import EnvFile, Source
 from stack.compose.tree import to_plain
-from stack.console.preview_values import ValueFile, shown_path
+from stack.console.preview_credentials import ignored_credentials
+from stack.console.preview_values import ValueFile, mounted_files, shown_path
 from stack.engine_api.losses import Loss
 from stack.errors import UsageError
 from stack.project_files.disk import ProjectDisk
@@ -34,18 +37,21 @@ def leaked_files(
     disk = ProjectDisk(source.directory, loaded.root.mark.file)
     chosen = {Path(file.name).resolve() for file in source.env_files}
     ways_out: dict[str, list[str]] = {}
-    for file in files:
+    private = [file for file in files if _is_private(disk, file.path, file.kind)]
+    credentials_in = cache(lambda path: list(ignored_credentials(disk, path)))
+    for service in loaded.compose.services:
+        private += mounted_files(service, credentials_in)
+    for file in private:
         is_chosen = source.has_chosen_env_files and Path(file.path).resolve() in chosen
         if is_chosen or _is_for_previews(file.path) or _is_for_previews(file.mark.file):
             continue
-        if _is_private(disk, file.path, file.kind):
-            way_out = f"for {file.key}, {file.way_out} in compose.preview.yaml"
-            ways_out.setdefault(shown_path(file.path, source), []).append(way_out)
+        way_out = f"for {file.key}, {file.way_out} in compose.preview.yaml"
+        ways_out.setdefault(shown_path(file.path, source), []).append(way_out)
     for env_file in () if source.has_chosen_env_files else source.env_files:
         is_private = _is_private(disk, env_file.name, "variables")
         if is_private and _is_used(env_file, source, resolved, loaded):
             ways_out.setdefault(shown_path(env_file.name, source), []).append("add --env-file FILE")
-    return tuple(_losses_of(ways_out))
+    return (*_losses_of(ways_out), *_fetched_secrets(loaded))
 
 
 def _is_for_previews(path: str) -> bool:
@@ -61,6 +67,20 @@ def _is_private(disk: ProjectDisk, path: str, kind: str) -> bool:
     if kind in _FOR_CREDENTIALS or name == ".env":
         return not disk.may_be_tracked(path)
     return bool(disk.ignore_rules(directory, [name]))
+
+
+def _fetched_secrets(loaded: Loaded) -> Iterator[Loss]:
+    """Yield a loss for each secret whose command does not ask for the previews' own value."""
+    for name in loaded.compose.secrets:
+        command = loaded.root.below("secrets").below(name).get("x-command")
+        if command is None or _is_for_previews(command.mark.file):
+            continue
+        if _OF_PREVIEWS not in str(to_plain(command)).lower():
+            text = (
+                f"the preview would get what the x-command of the secret {name} prints, which may"
+                " be production's. Give the secret another command in compose.preview.yaml"
+            )
+            yield Loss("setting", name, text)
 
 
 def _is_used(file: EnvFile, source: Source, resolved: Resolved, loaded: Loaded) -> bool:

@@ -6,11 +6,10 @@ and the files of its secrets and configs. `stack.console.preview` refuses one th
 """
 
 import os
-import posixpath
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 from typing import Final, NamedTuple
 
 from stack.compose.env_file import read_env_text
@@ -20,6 +19,7 @@ from stack.compose.source import EnvFile, Source
 from stack.compose.text_encoding import decode_env_text
 from stack.compose.tree import Mark, Node
 from stack.compose.types import Service
+from stack.engine_api.host_paths import is_within
 from stack.errors import ComposeError
 from stack.translate.preview_obstacles import Obstacle, is_sent
 from stack.user_files import has_name
@@ -54,8 +54,7 @@ def value_files(resolved: Resolved, loaded: Loaded) -> list[ValueFile]:
         steps = zip(written.items_at("pre_start"), filled.items_at("pre_start"), strict=True)
         for number, (written_step, filled_step) in enumerate(steps):
             found += _env_files(written_step, filled_step, f"{key}.pre_start[{number}]")
-        for container in (service, *(step.container for step in service.pre_start)):
-            found += _mounted(container)
+        found += mounted_files(service, lambda _: ("", _DOT_ENV))
     for kind, names in (("secrets", loaded.compose.secrets), ("configs", loaded.compose.configs)):
         for name in names:
             if file := loaded.root.below(kind).below(name).get("file"):
@@ -64,6 +63,29 @@ def value_files(resolved: Resolved, loaded: Loaded) -> list[ValueFile]:
                     ValueFile(file.text, kind.removesuffix("s"), file.mark, key, "write file: FILE")
                 )
     return found
+
+
+def mounted_files(
+    service: Service, paths_in: Callable[[str], Iterable[str]]
+) -> Iterator[ValueFile]:
+    """Yield the files of the project that a service sees through its mounts.
+
+    `paths_in` gets the source of a mount, and returns the paths to look for; "" is the source.
+    """
+    for container in (service, *(step.container for step in service.pre_start)):
+        for mount in container.mounts:
+            if mount.project is None or not is_sent(mount):
+                continue
+            others = (one.target for one in container.mounts if one.target != mount.target)
+            covering = [target for target in others if is_within(target, mount.target)]
+            for inner in paths_in(mount.project.source):
+                target = str(PurePosixPath(mount.target, inner))
+                path = str(Path(mount.project.source, inner))
+                is_covered = any(is_within(target, one) for one in covering)
+                # `Path.exists` raises in a directory of another user.
+                if not is_covered and os.access(path, os.F_OK):
+                    way_out = f"mount FILE:{target}:ro"
+                    yield ValueFile(path, "mount", mount.project.mark, mount.project.key, way_out)
 
 
 def value_origins(source: Source, loaded: Loaded, files: list[ValueFile]) -> list[str]:
@@ -78,10 +100,7 @@ def value_origins(source: Source, loaded: Loaded, files: list[ValueFile]) -> lis
     for path, kind in dict.fromkeys(uses):
         if all(loss.name != path for loss in loaded.losses):
             kinds.setdefault(path, []).append(kind)
-    origins = [f"{path} ({', '.join(used_as)})" for path, used_as in kinds.items()]
-    secrets = loaded.root.below("secrets")
-    printed = (name for name in loaded.compose.secrets if "x-command" in secrets.entries_at(name))
-    return [*origins, *(f"the x-command of the secret {name}" for name in printed)]
+    return [f"{path} ({', '.join(used_as)})" for path, used_as in kinds.items()]
 
 
 def contradictions(source: Source, files: list[ValueFile]) -> Iterator[Obstacle]:
@@ -120,22 +139,6 @@ def _env_files(written: Node, filled: Node, key: str) -> Iterator[ValueFile]:
             yield ValueFile(
                 item.text_at("path"), "env_file", item.mark, f"{key}.env_file", way_out, variables
             )
-
-
-def _mounted(container: Service) -> Iterator[ValueFile]:
-    """Yield the mounted paths of the project, and the .env that is visible in such a directory."""
-    targets = {mount.target for mount in container.mounts}
-    for mount in container.mounts:
-        if mount.project is None or not is_sent(mount):
-            continue
-        paths = {mount.target: mount.project.source}
-        inner_target = posixpath.join(mount.target, _DOT_ENV)
-        if inner_target not in targets:
-            paths[inner_target] = posixpath.join(mount.project.source, _DOT_ENV)
-        for target, path in paths.items():
-            if os.access(path, os.F_OK):  # `Path.exists` raises in a directory of another user
-                way_out = f"mount FILE:{target}:ro"
-                yield ValueFile(path, "mount", mount.project.mark, mount.project.key, way_out)
 
 
 def _as_env_file(file: ValueFile, source: Source) -> EnvFile:

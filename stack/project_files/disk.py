@@ -36,7 +36,7 @@ from stack.project_files.file_system import FileSystem, OwnFileSystem
 from stack.project_files.links import Links
 from stack.project_files.names import relative_path
 from stack.project_files.packing import packed
-from stack.project_files.tracked import Tracked, ignore_rules, tracked_in
+from stack.project_files.tracked import Tracked, ignore_rules, ignored_at, tracked_in
 from stack.project_files.use_index import upwards
 
 _DEEPEST: Final = 100
@@ -179,6 +179,15 @@ class ProjectDisk:
         asked = (one for one in new if self._real(os.path.dirname(one)) == os.path.dirname(one))
         rules = ignore_rules(self._repository_of(real), asked)
         return {name: rules[place] for place, name in places.items() if place in rules}
+
+    def ignored_in(self, path: str) -> list[str]:
+        """Return the topmost paths that git ignores in a directory; "" is the directory itself."""
+        real = self._real_path(path)
+        parent, name = os.path.split(real)
+        if self.ignore_rules(parent, [name]):
+            return [""]
+        places = ignored_at(self._repository_of(real), real)
+        return [one.removeprefix(real).lstrip("/") for one in places if is_within(one, real)]
 
     def _new_links(self, written: frozenset[str]) -> Links:
         directory = self._real(self._directory)

@@ -111,6 +111,13 @@ def ignore_rules(repository: str, places: Iterable[str]) -> dict[str, str]:
     return rules
 
 
+def ignored_at(repository: str, place: str) -> list[str]:
+    """Return the real paths that a checkout ignores at or below one; a directory stands for all."""
+    options = ("-z", "--others", "--ignored", "--exclude-standard", "--directory")
+    listed = _ask_git(repository, "--literal-pathspecs", "ls-files", *options, "--", place)
+    return [posixpath.join(repository, name.removesuffix("/")) for name in listed]
+
+
 def git_command(repository: str) -> list[str]:
     """Return the words that run git in a checkout; it also needs `WITHOUT_FETCHING`."""
     places = (f"--git-dir={posixpath.join(repository, '.git')}", f"--work-tree={repository}")

@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from tests.simulation.shop_checkouts import Shop, shop
+from tests.unit.cluster.rules.shop_project import accepts_in
 
 __all__ = ["shop"]
 
@@ -20,6 +21,7 @@ USES = [
     ("secrets: [key]", KEY, "./key"),
     ("configs: [key]", "configs: {key: {file: ./key}}", "./key"),
     ("volumes: ['./key:/key:ro']", "", "./key"),
+    ("secrets: [token]", "secrets: {token: {x-command: cat key}}", "token"),
 ]
 
 
@@ -72,3 +74,51 @@ def test_committed_files_unused_ones_and_build_output_pass(shop: Shop) -> None:
     shop.write({"defaults": "A=1", "dist/index.html": "built", "new": "not yet added"})
     shop.commit("defaults")
     preview(shop)
+
+
+@pytest.mark.parametrize(
+    ("mounted", "file", "refused"),
+    [
+        ("./app", "app/config/master.key", "./app/config/master.key"),
+        ("./app", "app/.env.production", "./app/.env.production"),
+        ("./app", "app/secrets/stripe", "./app/secrets"),
+        ("./secrets", "secrets/stripe", "./secrets"),
+        ("./dist", "dist/db_password.txt", "./dist/db_password.txt"),
+        ("./dist/site", "dist/site/.htpasswd", "./dist/site/.htpasswd"),
+        ("./app/new", "app/new/master.key", "./app/new/master.key"),
+    ],
+)
+def test_ignored_credentials_in_a_mounted_directory_are_refused(
+    shop: Shop, mounted: str, file: str, refused: str
+) -> None:
+    check_out(shop, f"volumes: ['{mounted}:/app:ro']")
+    shop.write({"app/config/routes.rb": "", ".gitignore": "*env*\n*key\ndist\nsecrets/\n"})
+    shop.commit(".")
+    shop.write({file: "live-value"})
+    assert accepts_in(preview(shop, code=1)) == [refused]
+    preview(shop, "--accept", refused)
+
+
+def test_other_ignored_files_in_a_mounted_directory_pass(shop: Shop) -> None:
+    check_out(shop, "volumes: ['./app:/app:ro', './test:/app/master.key:ro']")
+    shop.write({"app/sample.pem": "public", "test": "test"})
+    shop.commit(".")
+    ignored = (
+        "master.key",
+        "preview.env",
+        "next-env.d.ts",
+        ".env/bin/python",
+        "dist/reset-password.html",
+        "dist/library/test/sample.key",
+    )
+    shop.write({f"app/{name}": "text" for name in ignored} | {"app/empty.key": ""})
+    preview(shop)
+
+
+def test_a_command_that_is_written_for_previews_passes(shop: Shop) -> None:
+    check_out(shop, "secrets: [key]", "secrets: {key: {x-command: 'echo ${STAGE:-live}'}}")
+    shop.write({"compose.preview.yaml": "secrets: {key: {x-command: echo test}}"})
+    shop.write({"preview.env": "STAGE=preview"})
+    preview(shop, code=1)
+    preview(shop, "-c", f"{shop.here}/compose.preview.yaml")
+    preview(shop, "--env-file", f"{shop.here}/preview.env")

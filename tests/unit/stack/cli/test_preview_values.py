@@ -27,11 +27,11 @@ def load(keys: str, *env_files: str, rest: str = "") -> None:
 def test_each_tracked_file_with_values_is_named(capsys: pytest.CaptureFixture[str]) -> None:
     for words in (("init", "-q"), ("add", ".")):
         subprocess.run(["git", *words], check=True)
-    keys = "env_file: .env, volumes: ['./.env:/app/.env:ro'], secrets: [key, made]"
-    load(keys, rest="secrets: {key: {file: key}, made: {x-command: cat key}}")
+    keys = "env_file: .env, volumes: ['./.env:/app/.env:ro'], secrets: [key]"
+    load(keys, rest="secrets: {key: {file: key}}")
     assert capsys.readouterr().err == (
         "note: the preview has values that may be production's from ./.env (env_file, mount,"
-        " variables), ./key (secret), the x-command of the secret made\n"
+        " variables), ./key (secret)\n"
     )
 
 
