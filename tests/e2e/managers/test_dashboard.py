@@ -372,6 +372,20 @@ def test_buttons_change_services_and_nodes(shop: Shop, view: View) -> None:
     assert {one["Who"] for one in entries} == {"user root"}
 
 
+def test_a_rollback_that_would_open_a_port_is_refused_in_its_question(
+    shop: Shop, view: View
+) -> None:
+    for port in ("8099:80", "127.0.0.1:8099:80"):
+        shop.group.deploy("inner", {"admin": {**idle(), "ports": [port]}})
+    closed = shop.group.service("inner_admin")["Spec"]
+    view.go(shop.service("inner_admin"), "1 of 1")
+    view.is_refused("Roll back", because="--accept 8099")
+    view.go("stacks/inner", "Revision 2")
+    view.is_refused("Roll back to this", because="--accept 8099")
+    assert shop.group.service("inner_admin")["Spec"] == closed
+    shop.group.stack("rm", "inner")
+
+
 def test_a_cron_job_shows_its_runs_and_is_run_by_a_button(shop: Shop, view: View) -> None:
     job = {**lean(), "command": [MARKUP], "x-stack": {"schedule": "0 3 29 2 *"}}
     del job["deploy"]
