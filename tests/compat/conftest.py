@@ -79,6 +79,7 @@ class DockerCli:
 
 _OWN_DIRECTORIES = f"""
 mount -t tmpfs -o mode=755 tmpfs /run
+if [ -d /etc/docker ]; then mount -t tmpfs tmpfs /etc/docker; fi
 {PRIVATE_DIRECTORIES}
 shift 2
 exec "$@"

@@ -12,6 +12,8 @@ from stack.engine_api.anonymous_volumes import anonymous_labels, anonymous_name
 from tests.compat.conftest import DockerCli
 from tests.compat.memory_node import MemoryNode
 
+pytestmark = pytest.mark.integration
+
 FILES = "/var/lib/postgresql/data"
 DB = {"image": "postgres:17", "volumes": [f"data:{FILES}"]}
 WEB = {"image": "app:1", "volumes": ["uploads:/uploads"]}
