@@ -73,7 +73,7 @@ def second_servers(change: ServiceChange) -> Iterator[Loss]:
             if files.location is not None:
                 by_volume.setdefault(files.location.volume, []).append(files)
     for own in changed:
-        others = by_volume[own.location.volume] if own.location is not None else []
+        others = by_volume.get(own.location.volume, []) if own.location is not None else []
         for other in others:
             if _are_in_conflict(state, own, other) and not _were_in_conflict(change, own, other):
                 yield _server_loss(own, other)

@@ -53,7 +53,7 @@ def note_run(tx: Transaction, run: Service, *, is_server: bool) -> None:
     """Add the losses of a one-off task with the settings of `run`.
 
     It takes nothing from its service. But a volume that it creates would let the next deployment
-    pass. A task that `is_server` may run its service's own program; any other is a mere tool.
+    pass. Only a task that `is_server` can be a second server; a job or a client is a tool.
     """
     stack = stack_of(run.spec.labels)
     change = ServiceChange(tx.state, tx.state, stack, (run.spec.name,), unnamed=(), one_off=run)

@@ -101,7 +101,7 @@ def create_run(tx: Transaction, wanted: Deployment, new_id: NewId, options: RunO
     if options.has_ports and not stands_in_for:
         ports.check_free(tx.state, service, origin)
     is_server = options.has_own_command or _is_server(tx.state, spec, origin)
-    note_run(tx, service, is_server=is_server)
+    note_run(tx, service, is_server=is_server and not sent.spec.is_job)
     # This task may use what other runs have made, so that must stay until it has ended too.
     shared = _made_by_runs(tx.state, stack)
     one_off = OneOff(

@@ -1,10 +1,12 @@
 """A one-off task gets no storage for which its service would be refused."""
 
 import pytest
+from msgspec.structs import replace
 
 from cluster.commands.deployments.stacks import Deployment, WantedService
 from cluster.features.run.rules import RunOptions, create_run
 from cluster.model.services.container import Mount, VolumeOptions
+from cluster.model.services.service import ReplicatedJobMode, ServiceMode
 from cluster.model.units import Timestamp
 from cluster.model.volumes.volume import VolumeBackup
 from stack.engine_api.well_known import NAMESPACE_LABEL
@@ -62,6 +64,18 @@ def test_a_run_of_a_renamed_database_starts_no_second_server(args, is_refused) -
     assert lost_by_run(site, postgres("pg"), *args) == (
         {("writer", "data")} if is_refused else set()
     )
+
+
+def test_a_database_that_is_not_deployed_may_run_alone() -> None:
+    assert lost_by_run(Site(), postgres("db")) == set()
+
+
+def test_a_job_on_the_files_of_a_database_runs_as_it_is_deployed() -> None:
+    site = Site()
+    as_job = ServiceMode(replicated_job=ReplicatedJobMode())
+    job = replace(running(postgres("check"), command=("./check.sh",)), mode=as_job)
+    assert site.lost(postgres("db"), job) == set()
+    assert lost_by_run(site, job) == set()
 
 
 def test_a_run_may_work_on_other_storage_than_its_service() -> None:
