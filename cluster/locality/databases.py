@@ -22,6 +22,7 @@ from cluster.store.state import ClusterState
 from cluster.store.table import Table
 from stack.engine_api.databases import Role, role_of
 from stack.engine_api.host_paths import is_within, normal_path
+from stack.engine_api.well_known import MANUAL_JOB_LABEL
 
 _USUAL_PLACES: Final = ("/var/lib", "/var/opt", "/bitnami", "/data/db", "/usr/share")
 """Servers have their files below these, whereas a sidecar mounts them at /backup or /source."""
@@ -62,7 +63,7 @@ def is_database_service(state: ClusterState, spec: ServiceSpec) -> bool:
 
 
 def _role(spec: ServiceSpec) -> Role:
-    if spec.is_job or schedule_of(spec.labels):
+    if spec.is_job or MANUAL_JOB_LABEL in spec.labels or schedule_of(spec.labels):
         return "client"
     container = spec.task_template.container
     return role_of(container.image, (*container.command, *container.args))

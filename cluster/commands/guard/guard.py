@@ -25,6 +25,7 @@ from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.databases import names_server
 from stack.engine_api.losses import OPENING, Loss, LossKind
 
 _OF_ROLLBACKS: Final[frozenset[LossKind]] = OPENING | {"data"}
@@ -49,16 +50,19 @@ def note_removal(tx: Transaction, before: ClusterState, stack: str) -> None:
     tx.losses += lost_passwords(ServiceChange(before, tx.state, stack, names=()))
 
 
-def note_run(tx: Transaction, run: Service, *, is_server: bool) -> None:
+def note_run(tx: Transaction, run: Service, *, is_job: bool) -> None:
     """Add the losses of a one-off task with the settings of `run`.
 
     It takes nothing from its service. But a volume that it creates would let the next deployment
-    pass. Only a task that `is_server` can be a second server; a job or a client is a tool.
+    pass. `is_job` is the mode of that service, which `run` has not kept.
     """
     stack = stack_of(run.spec.labels)
     change = ServiceChange(tx.state, tx.state, stack, (run.spec.name,), unnamed=(), one_off=run)
     losses = [*empty_volumes(change), *volumes_of_other_stacks(change)]
-    if is_server:
+    container = run.spec.task_template.container
+    command = (*container.command, *container.args)
+    # An unknown script is a tool here, whereas in a lasting service it mostly starts the server.
+    if not is_job and (not command or names_server(command)):
         losses += second_servers(change)
     tx.losses += (loss for loss in losses if _needs_consent(change, loss))
 

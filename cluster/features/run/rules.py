@@ -100,8 +100,8 @@ def create_run(tx: Transaction, wanted: Deployment, new_id: NewId, options: RunO
     service = Service(id=ServiceId(task_id), meta=Meta(), spec=spec, spec_version=version)
     if options.has_ports and not stands_in_for:
         ports.check_free(tx.state, service, origin)
+    note_run(tx, service, is_job=sent.spec.is_job)
     is_server = options.has_own_command or _is_server(tx.state, spec, origin)
-    note_run(tx, service, is_server=is_server and not sent.spec.is_job)
     # This task may use what other runs have made, so that must stay until it has ended too.
     shared = _made_by_runs(tx.state, stack)
     one_off = OneOff(

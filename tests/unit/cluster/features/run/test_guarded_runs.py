@@ -9,7 +9,7 @@ from cluster.model.services.container import Mount, VolumeOptions
 from cluster.model.services.service import ReplicatedJobMode, ServiceMode
 from cluster.model.units import Timestamp
 from cluster.model.volumes.volume import VolumeBackup
-from stack.engine_api.well_known import NAMESPACE_LABEL
+from stack.engine_api.well_known import MANUAL_JOB_LABEL, NAMESPACE_LABEL
 from tests.unit.cluster.commands.storage_steps import Site, external, mounting, running, volume
 from tools.support.builders import counting_ids
 
@@ -70,12 +70,19 @@ def test_a_database_that_is_not_deployed_may_run_alone() -> None:
     assert lost_by_run(Site(), postgres("db")) == set()
 
 
-def test_a_job_on_the_files_of_a_database_runs_as_it_is_deployed() -> None:
+@pytest.mark.parametrize(
+    "tool",
+    [
+        replace(postgres("check"), mode=ServiceMode(replicated_job=ReplicatedJobMode())),
+        replace(postgres("check"), labels={NAMESPACE_LABEL: "shop", MANUAL_JOB_LABEL: "true"}),
+        running(postgres("check"), command=("./check.sh",)),
+    ],
+    ids=["mode", "jobs", "script"],
+)
+def test_a_tool_runs_on_the_files_of_a_database(tool) -> None:
     site = Site()
-    as_job = ServiceMode(replicated_job=ReplicatedJobMode())
-    job = replace(running(postgres("check"), command=("./check.sh",)), mode=as_job)
-    assert site.lost(postgres("db"), job) == set()
-    assert lost_by_run(site, job) == set()
+    site.files(postgres("db"))
+    assert lost_by_run(site, tool) == set()
 
 
 def test_a_run_may_work_on_other_storage_than_its_service() -> None:
