@@ -154,6 +154,9 @@ def _change_root(directory: Path, extras: Extras, *, is_writable: bool) -> int:
         inside = top / DIRECTORY.lstrip("/")
         inside.mkdir()
         _bind(directory, inside, _CLOSED | (0 if is_writable else libc.MS_RDONLY))
+        # A mount cannot become read-only while a file is open for writing through it, and a program
+        # that another thread is starting may have inherited one. So the root is a second mount.
+        libc.mount(top, top, libc.MS_BIND | libc.MS_REC)
         libc.mount(None, top, libc.MS_REMOUNT | libc.MS_BIND | libc.MS_RDONLY)
         os.chdir(top)  # of this thread alone
         here = Path()

@@ -1,6 +1,7 @@
 """Volumes are copied with all attributes of their files, and damaged archives are detected."""
 
 import asyncio
+import contextlib
 import os
 import signal
 import socket
@@ -19,7 +20,7 @@ import pytest
 
 from cluster.engine.directory_trees import exchange, remove_tree
 from cluster.errors import FailedPrecondition, Unavailable
-from cluster.features.volumes.node.confinement import closed_directory, closed_host, path_of
+from cluster.features.volumes.node.confinement import Extras, closed_directory, closed_host, path_of
 from cluster.features.volumes.node.files import disk_usage
 from cluster.features.volumes.node.programs import pack, unpack
 from stack.engine_api.volume_archive import ArchiveWriter
@@ -197,6 +198,24 @@ def test_programs_see_nothing_of_the_host_but_its_programs(tmp_path: Path, is_wr
         *("/", "/dev", "/dev/null", "/etc", "/etc/ld.so.cache", "/volume", "/volume/file"),
         *["made in /volume"] * is_writable,
     }
+
+
+@needs_root
+def test_a_host_is_closed_while_a_starting_program_has_one_of_its_files(tmp_path, monkeypatch):
+    """Until it runs, a program that another thread starts has a copy of each open descriptor."""
+    with contextlib.ExitStack() as inherited:
+
+        def write_and_keep_open(path: Path, content: bytes) -> None:
+            inherited.enter_context(path.open("wb", buffering=0)).write(content)
+
+        monkeypatch.setattr(Path, "write_bytes", write_and_keep_open)
+        extras = Extras(files={"password": b"secret"})
+        with closed_host(tmp_path, is_writable=False, extras=extras) as namespace:
+            script = "cat /password; echo other >/password"
+            command = ("nsenter", f"--mount={path_of(namespace)}", "sh", "-c", script)
+            done = subprocess.run(command, pass_fds=[namespace], capture_output=True, check=False)
+    assert done.stdout == b"secret"
+    assert b"Read-only file system" in done.stderr
 
 
 @needs_root
