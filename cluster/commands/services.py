@@ -27,7 +27,6 @@ from cluster.commands.service_warnings import (
 )
 from cluster.commands.stack_revisions import archive_if_empty
 from cluster.errors import ClusterError, FailedPrecondition, Unimplemented
-from cluster.locality.anonymous import forget_lost_replicas
 from cluster.locality.claims import remember_paths
 from cluster.locality.mount_conflicts import asked_by, other_options
 from cluster.model.ids import NewId, ServiceId
@@ -250,11 +249,10 @@ def with_spec(tx: Transaction, service: Service, spec: ServiceSpec) -> Service:
     """Return the service with another valid spec; an update in progress ends.
 
     The service itself is not stored. But `remember_paths` may write to `tx`, to record the nodes of
-    the paths that the service has used. So may `forget_lost_replicas`.
+    the paths that the service has used.
     """
     if spec != service.spec:
         remember_paths(tx, service, spec)
-        forget_lost_replicas(tx, service, spec.replicas)
     changed = replace(
         service,
         spec=spec,

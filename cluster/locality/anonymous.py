@@ -4,8 +4,9 @@ When a node reports such a volume, it gets a home (the node with its data) and a
 `Cluster.anonymous_volumes`, which lasts as long as the home. Services and tasks get their part of
 that table, from which `cluster.model.tasks.anonymous_volumes` makes mounts.
 
-A node that was down may report a volume after the slot has moved to another node. That volume is an
-old copy, and is set aside: kept under another name (`left_volumes`).
+A node that was down may report a first write after the slot has moved to another node. The slot
+then goes back to that data. If it has data on the other node by then, or the volume is a cache, the
+volume is an old copy, and is set aside: kept under another name (`left_volumes`).
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -13,14 +14,14 @@ from functools import lru_cache
 
 from msgspec.structs import replace
 
+from cluster.locality.caches import is_for_cache
 from cluster.locality.left_volumes import is_left_on, with_left
 from cluster.locality.paths import has_run
 from cluster.locality.restored import doubt_about, unreported_nodes
-from cluster.locality.storage import mounted_by, storage_map
+from cluster.locality.storage import mounted_by
 from cluster.model.cluster import Cluster
 from cluster.model.ids import NodeId
 from cluster.model.nodes.node import Node
-from cluster.model.services.service import Service
 from cluster.model.tasks.anonymous_volumes import as_anonymous, with_anonymous
 from cluster.model.tasks.task import Task
 from cluster.model.tasks.task_state import TaskState
@@ -42,7 +43,7 @@ def record_anonymous(tx: Transaction, node: Node) -> None:
     for volume in node.volumes or ():
         found = as_anonymous(volume) if volume.content == "written" else None
         if found is not None and tx.state.cluster is not None:
-            _record(tx, tx.state.cluster, volume.name, found, node)
+            _record(tx, tx.state.cluster, volume, found, node)
 
 
 def hand_down(tx: Transaction, before: ClusterState) -> None:
@@ -67,30 +68,6 @@ def hand_down(tx: Transaction, before: ClusterState) -> None:
             targets = service.anonymous_targets.get(task.slot, ())
             if task.anonymous_targets != targets and not task.status.state.is_terminal:
                 tx.update(replace(task, anonymous_targets=targets))
-
-
-def forget_lost_replicas(tx: Transaction, service: Service, replicas: int) -> None:
-    """Let the replicas that a service gains start empty, if their former volumes' node is gone.
-
-    Those replicas were removed before, so no user expects their data. The service itself is not
-    written: the caller stores its next spec, which renews its `anonymous_targets`.
-    """
-    cluster = tx.state.cluster
-    is_growing = 0 < service.spec.replicas_when_started < replicas
-    if cluster is None or not (is_growing and service.anonymous_targets):
-        return
-    in_use = storage_map(tx.state).slots_of(service)
-    homes = dict(cluster.volume_homes)
-    recorded = dict(cluster.anonymous_volumes)
-    for name, volume in cluster.anonymous_volumes.items():
-        home = homes.get(name)
-        if volume.service != service.spec.name or volume.slot in in_use or home is None:
-            continue
-        if tx.state.node(home.node_id) is None and not home.is_awaited and home.hold is None:
-            del homes[name]
-            del recorded[name]
-    if recorded != cluster.anonymous_volumes:
-        tx.update(replace(cluster, volume_homes=homes, anonymous_volumes=recorded))
 
 
 def has_anonymous(state: ClusterState, service: str) -> bool:
@@ -145,17 +122,18 @@ def _is_of_slot(volume: NodeVolume, task: Task) -> bool:
 
 
 def _record(
-    tx: Transaction, cluster: Cluster, name: str, volume: AnonymousVolume, node: Node
+    tx: Transaction, cluster: Cluster, reported: NodeVolume, volume: AnonymousVolume, node: Node
 ) -> None:
     """Give a written volume a home on `node`, or mark it to be set aside if it is an old copy.
 
     With a new home, the slot's tasks that were placed on other nodes and have not run are shut
-    down.
+    down. Those that run there are replaced, as they are misplaced (`task_places`).
     """
+    name = reported.name
     home = cluster.volume_homes.get(name)
     if is_left_on(cluster, name, node):
         return
-    if _is_old_copy(tx.state, name, volume, node):
+    if _is_old_copy(tx.state, reported, volume, node):
         tx.update(with_left(cluster, name, node.id, node.shown_name, tx.now))
         return
     if home is not None and name in cluster.anonymous_volumes:
@@ -163,7 +141,11 @@ def _record(
     if home is None:
         doubt = HomeDoubt(since=tx.now) if unreported_nodes(tx.state) else None
         home = VolumeHome(
-            node_id=node.id, node_name=node.shown_name, doubt=doubt, content="written"
+            node_id=node.id,
+            node_name=node.shown_name,
+            doubt=doubt,
+            content="written",
+            databases=reported.databases,
         )
         for task in _placed_tasks(tx.state, volume):
             if task.node_id != node.id and not has_run(task):  # its successor finds the data
@@ -173,18 +155,22 @@ def _record(
     tx.update(replace(cluster, volume_homes=homes, anonymous_volumes=recorded))
 
 
-def _is_old_copy(state: ClusterState, name: str, volume: AnonymousVolume, node: Node) -> bool:
+def _is_old_copy(
+    state: ClusterState, reported: NodeVolume, volume: AnonymousVolume, node: Node
+) -> bool:
     """Whether the slot's data is on another node, and nothing else accounts for this volume."""
     assert state.cluster is not None
-    home = state.cluster.volume_homes.get(name)
+    home = state.cluster.volume_homes.get(reported.name)
     if home is None:
+        if not is_for_cache(state, volume, has_database=bool(reported.databases)):
+            return False
         newest = max(
             filter(has_run, _placed_tasks(state, volume)), key=_creation_order, default=None
         )
         return newest is not None and newest.node_id != node.id
     if node.id in (home.node_id, *home.former_nodes) or home.hold is not None or home.is_awaited:
         return False
-    return doubt_about(state, name) is None
+    return doubt_about(state, reported.name) is None
 
 
 def _placed_tasks(state: ClusterState, volume: AnonymousVolume) -> Iterator[Task]:

@@ -2,10 +2,11 @@
 
 * A volume is *renewable* if it has only what the project or the image gave it. Tasks leave it when
   its node is down, removed or drained, or when the rest of its group is on another node.
-* An anonymous volume with data is *dispensable* if its group has no other data and no backups.
-  Tasks leave it when its node is removed, drained, or down for longer than a reboot takes.
-  On a drained node it waits for as long as its stack has other data there, or a command is
-  about to move it.
+* A cache (`caches`) is *dispensable* if its group has no other data and no backups. Tasks leave it
+  when its node is removed, or down for longer than a reboot takes. It waits for a drained node
+  that has other data of its stack.
+
+Tasks wait for every other volume.
 
 A group is the storage that must be on one node, with the services that need it (`storage`). A
 volume's home is the node with its data.
@@ -21,6 +22,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from cluster.locality.caches import is_cache
 from cluster.locality.exchanges import exchanges_in
 from cluster.locality.left_volumes import is_left_on, with_left
 from cluster.locality.paths import homes_of_path
@@ -40,10 +42,9 @@ from cluster.model.volumes.mount_policy import policy_of
 from cluster.model.volumes.volume import UNWRITTEN, VolumeHome
 from cluster.store.state import ClusterState
 from stack.engine_api.backup_policy import BackupPolicy
-from stack.engine_api.well_known import DRAIN_MOVES_LABEL
 
 REBOOT_NS: Final = 90 * SECOND_NS
-"""For so long after its node is down, a task waits for the data in its anonymous volumes."""
+"""For so long after its node is down, a task waits for its cache."""
 
 
 class Renewal(NamedTuple):
@@ -75,16 +76,20 @@ def is_renewable(state: ClusterState, name: str) -> bool:
 
 
 def is_dispensable(state: ClusterState, name: str) -> bool:
-    """Whether a volume is an anonymous one with data that is given up if its node is lost."""
+    """Whether a volume is a cache with data that is given up if its node is lost."""
+    if not is_cache(state, name) or is_renewable(state, name):
+        return False
     group = storage_map(state).group_of(Storage("volume", name))
-    return name in _movable(state, group) and not is_renewable(state, name)
+    if not group.services or _settled_home(state, name) is None:
+        return False
+    kept = (one for one in group.volumes if not is_renewable(state, one))
+    return has_only_caches(state, group) and not any(any(policies_for(state, one)) for one in kept)
 
 
-def has_only_anonymous_data(state: ClusterState, group: StorageGroup) -> bool:
+def has_only_caches(state: ClusterState, group: StorageGroup) -> bool:
     """Whether a group would be dispensable if it had no backups."""
-    anonymous = state.cluster.anonymous_volumes if state.cluster is not None else {}
     lasting = (one.name for one in group.storage if one.kind != "temporary")
-    return all(name in anonymous or is_renewable(state, name) for name in lasting)
+    return all(is_cache(state, name) or is_renewable(state, name) for name in lasting)
 
 
 def stays_with_stack(state: ClusterState, name: str) -> bool:
@@ -194,13 +199,22 @@ def _movable(state: ClusterState, group: StorageGroup) -> dict[str, VolumeHome]:
     """Return the volumes of a group that its tasks may leave, with their homes."""
     if state.cluster is None or not group.services:
         return {}
-    names = {name for name in group.volumes if is_renewable(state, name)}
-    rest = [one for one in group.storage if one.kind != "temporary" and one.name not in names]
-    is_anonymous = all(one.name in state.cluster.anonymous_volumes for one in rest)
-    if is_anonymous and not any(any(policies_for(state, one.name)) for one in rest):
-        names.update(one.name for one in rest)
-    homes = {name: _settled_home(state, name) for name in sorted(names)}
-    return {name: home for name, home in homes.items() if home is not None}
+    names = (one for one in group.volumes if is_renewable(state, one) or _is_lost_cache(state, one))
+    return {name: state.cluster.volume_homes[name] for name in names}
+
+
+def _is_lost_cache(state: ClusterState, name: str) -> bool:
+    """Whether a volume is dispensable, and neither a move nor the end of a drain can save it."""
+    home = _settled_home(state, name)
+    if home is None:
+        return False
+    node = state.node(home.node_id)
+    if node is not None and not node.status.has_left:
+        if node.status.state != "down":
+            return False
+        if node.spec.availability == "drain" and stays_with_stack(state, name):
+            return False
+    return is_dispensable(state, name)
 
 
 def _settled_home(state: ClusterState, name: str) -> VolumeHome | None:
@@ -290,19 +304,13 @@ def _reason_to_wait(state: ClusterState, name: str, home: VolumeHome, now: Times
     node = state.node(home.node_id)
     if node is None or node.status.has_left:
         return Renewal()
-    volume = Storage("volume", name)
-    tasks = state.tasks_of_node(node.id)
-    users = [task for task in tasks if any(one == volume for one, _ in mounted_by(task))]
     if not is_renewable(state, name):
-        if node.status.state == "ready" and not any(state.service_of(one) for one in users):
-            return Renewal(place=_refusal_until_move(name, node, now))
-        if node.spec.availability == "drain" and stays_with_stack(state, name):
-            return Renewal(place=_refusal_with_stack(name, node, now))
-        if node.status.state == "ready":
-            return Renewal(place=_refusal_during_drain(name, node, now))
         return Renewal(place=_refusal_during_reboot(name, node, now))
     if node.status.state == "down":
         return Renewal()
+    volume = Storage("volume", name)
+    tasks = state.tasks_of_node(node.id)
+    users = [task for task in tasks if any(one == volume for one, _ in mounted_by(task))]
     where = f"volume {name} is made anew once {node.shown_name}"
     if live := [t for t in users if TaskState.ASSIGNED <= t.status.state <= TaskState.RUNNING]:
         place = AllowedNodes(refusal=f"{where} has stopped {live[0].name}", is_brief=True)
@@ -311,34 +319,9 @@ def _reason_to_wait(state: ClusterState, name: str, home: VolumeHome, now: Times
     return Renewal()
 
 
-def _refusal_until_move(name: str, node: Node, now: Timestamp) -> AllowedNodes:
-    """Return the refusal that keeps a volume on a drained node until a user moves it.
-
-    No service used the volume when the node was drained, so nobody was warned of the loss.
-    """
-    where = f"volume {name} is on {node.shown_name}, which {condition_of(node, now)}"
-    return AllowedNodes(
-        refusal=f"{where}: `stack volume move {name} NODE` moves it to another node"
-    )
-
-
-def _refusal_with_stack(name: str, node: Node, now: Timestamp) -> AllowedNodes:
-    where = f"volume {name} is on {node.shown_name}, which {condition_of(node, now)}"
-    return AllowedNodes(refusal=f"{where}: it waits there with the other data of its stack")
-
-
-def _refusal_during_drain(name: str, node: Node, now: Timestamp) -> AllowedNodes:
-    """Return the refusal that lets a drain move what a task has written while it stopped."""
-    until = node.time_in_label(DRAIN_MOVES_LABEL)
-    if until <= now:
-        return AllowedNodes()
-    refusal = f"the drain of {node.shown_name} is about to move volume {name}"
-    return AllowedNodes(refusal=refusal, is_brief=True, until=until)
-
-
 def _refusal_during_reboot(name: str, node: Node, now: Timestamp) -> AllowedNodes:
     until = after(node.status.since, REBOOT_NS)
-    if node.status.state != "down" or until <= now:
+    if until <= now:
         return AllowedNodes()
     return AllowedNodes(
         refusal=f"volume {name} is on {node.shown_name}, which {condition_of(node, now)}: unless it"

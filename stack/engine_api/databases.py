@@ -2,7 +2,8 @@
 
 A database here is a server that keeps its own files, such as PostgreSQL or Redis; SQLite is none.
 `is_database` goes by a container's image and command, and `has_database_files` by a directory.
-`cluster.locality.databases` combines the two for a service of the cluster.
+`cluster.locality.databases` combines the two for a service of the cluster. `is_cache` picks out the
+few servers whose files may be given up.
 """
 
 import posixpath
@@ -29,6 +30,15 @@ _IMAGES: Final = frozenset((
     "influxdb", "questdb",
 ))  # fmt: skip
 """The last parts of the names of images, whoever publishes them."""
+
+_CACHE_IMAGES: Final = frozenset((
+    "redis", "redis-stack", "redis-stack-server", "valkey", "valkey-bundle", "keydb", "redict",
+    "dragonflydb/dragonfly", "memcached",
+))  # fmt: skip
+_CACHE_SERVERS: Final = frozenset((
+    "redis-server", "redis-stack-server", "valkey-server", "keydb-server", "redict-server",
+    "dragonfly", "memcached",
+))  # fmt: skip
 
 _VERSION_ENDING: Final = re.compile(r"-?[0-9]{1,4}(-c[0-9]{1,2}s)?$")  # as in postgresql-16-c9s
 
@@ -110,8 +120,18 @@ def role_of(image: str, command: Sequence[str] = ()) -> Role:
     is_idle = _CHORES.issuperset(programs) if programs else is_bare_shell
     if is_idle or _TOOL_IMAGE.search(parts[-1]) or _is_client(programs):
         return "client"
-    names = ("/".join(parts[start:]) for start in range(len(parts)))
-    return "unknown" if _IMAGES.isdisjoint(names) else "server"
+    return "unknown" if _IMAGES.isdisjoint(_endings(parts)) else "server"
+
+
+def is_cache(image: str, command: Sequence[str] = ()) -> bool:
+    """Whether a container is Redis, Memcached or one of their kin, and nothing besides.
+
+    These write files unasked, even where their users count on nothing but memory.
+    """
+    if not _CACHE_IMAGES.isdisjoint(_endings(_name_parts(image))):
+        return True
+    programs = set(_programs(command)) - _CHORES
+    return bool(programs) and programs <= _CACHE_SERVERS
 
 
 def names_server(command: Sequence[str]) -> bool:
@@ -142,6 +162,11 @@ def _name_parts(image: str) -> list[str]:
     """Return the parts of an image's name, without its tag, digest and version."""
     *path, last = image.partition("@")[0].split("/")
     return [*path, _VERSION_ENDING.sub("", last.partition(":")[0])]
+
+
+def _endings(parts: Sequence[str]) -> Iterator[str]:
+    """Yield an image's whole name, and each shorter one that lacks some of its first parts."""
+    return ("/".join(parts[start:]) for start in range(len(parts)))
 
 
 def _programs(command: Sequence[str]) -> Iterator[str]:

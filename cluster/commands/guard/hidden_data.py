@@ -22,8 +22,7 @@ from cluster.commands.guard.mounted_data import (
     program_of,
 )
 from cluster.commands.guard.service_change import ServiceChange
-from cluster.locality.homes import home_node, homes_of
-from cluster.locality.renewal import is_dispensable
+from cluster.locality.homes import homes_of
 from cluster.locality.storage import Storage, uses_of
 from cluster.model.services.container import Mount
 from cluster.model.services.service import Service
@@ -49,7 +48,6 @@ def hidden_data(change: ServiceChange) -> Iterator[Loss]:
     for service in change.services:
         former = formers.of(service)
         own = anonymous.get(service.spec.name, {})
-        yield from _left_on_lost_node(change, service, own)
         if former is not None and former.spec == service.spec:
             continue
         yield from _below_new_mounts(service, former, own)
@@ -71,24 +69,6 @@ def _written_anonymous(state: ClusterState) -> Mapping[str, _Targets]:
                 target = normal_path(volume.labels.get(TARGET_LABEL, ""))
                 found[volume.labels[SERVICE_LABEL]][volume.name] = target
     return dict(found)
-
-
-def _left_on_lost_node(change: ServiceChange, service: Service, own: _Targets) -> Iterator[Loss]:
-    """Yield the anonymous volumes that a service now leaves on a drained or lost node.
-
-    Until this change, other data or backups have made the service wait for that node.
-    """
-    for name, target in sorted(own.items()):
-        node = home_node(change.state, name)
-        if node is None or node.keeps_tasks:
-            continue
-        if is_dispensable(change.state, name) and not is_dispensable(change.before, name):
-            text = (
-                f"service {service.spec.name} no longer waits for {node.shown_name}, and starts on"
-                f" another node without the data in its anonymous volume {name}. To keep using it,"
-                f" bring {node.shown_name} back first"
-            )
-            yield Loss("data", name, text, (target,))
 
 
 def _below_new_mounts(service: Service, former: Service | None, own: _Targets) -> Iterator[Loss]:

@@ -23,6 +23,7 @@ from cluster.features.backups.rules.obstacles import (
     stack_backup_advice,
 )
 from cluster.features.volumes.asides import kept_until
+from cluster.locality.caches import is_cache
 from cluster.locality.homes import homes_of, left_volumes
 from cluster.locality.renewal import is_dispensable
 from cluster.locality.storage import Storage, storage_map
@@ -92,8 +93,8 @@ def _without_backups(state: ClusterState, needed: Set[str], warned: Set[str]) ->
     for service in state.services:
         if owner_name(service) in warned:
             volumes.difference_update(volumes_of_service(service))
-    volumes -= _anonymous_places(state).keys()  # they follow the named ones, or have their own note
-    names = sorted(_plain_name(state, name) for name in volumes if not group_of(state, name))
+    bare = (name for name in volumes if not group_of(state, name) and not is_cache(state, name))
+    names = sorted(_plain_name(state, name) for name in bare)
     if names:
         text = f"volumes without a backup are lost with their node: {name_some(names, _MOST_NAMED)}"
         yield finding("note", "volumes", None, text, stack_backup_advice(state))

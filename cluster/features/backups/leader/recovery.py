@@ -139,7 +139,9 @@ class VolumeRecovery:
         is_early = self._due_in_s(names) > 0
         plan = self._plan(names)
         state = self._store.view()
-        with_data = (name for name in plan.targets if not lost_volumes.is_cache(state, name))
+        with_data = (
+            name for name in plan.targets if not lost_volumes.is_restored_unasked(state, name)
+        )
         lost_nodes = {name: home_node(state, name) for name in with_data}
         await self._restores.replace(plan, report, check, record, wait if is_early else None)
         log.warning("volumes recovered from backups", volumes=",".join(plan.targets))

@@ -11,8 +11,8 @@ There are two exceptions (`leases`). A node that is down only for lack of its en
 the containers that still run, and each of them begins the wait anew. And a node that has reported
 itself as unfenced may have leases that never end, so it gets no failover at all.
 
-A service with only anonymous volumes has no lease, and waits only for as long as a reboot takes
-(`lost_volumes.is_cache`).
+A service with only caches has no lease, and waits only for as long as a reboot takes
+(`lost_volumes.is_restored_unasked`).
 
 A failover *begins* before it is *due*: the backup is copied and checked at the end of that wait.
 
@@ -31,7 +31,7 @@ from cluster.features.backups.rules.anonymous import holds_no_data
 from cluster.features.backups.rules.groups import BackupSet, backup_sets
 from cluster.features.backups.rules.lost_volumes import (
     choose_backups,
-    is_cache,
+    is_restored_unasked,
     lost_with,
     stops_after_s,
 )
@@ -143,9 +143,9 @@ def due_in_s(state: ClusterState, name: str, seen: SeenDown, now_s: float) -> fl
         return math.inf
     if node is None:
         is_removed = name in homes_of(state) and not homes_of(state)[name].is_awaited
-        return 0.0 if is_removed and is_cache(state, name) else math.inf
+        return 0.0 if is_removed and is_restored_unasked(state, name) else math.inf
     down_s = now_s - seen.get((node.id, node.status.since), now_s)
-    if is_cache(state, name):
+    if is_restored_unasked(state, name):
         return max(0.0, REBOOT_NS / SECOND_NS - down_s)
     try:
         lease_s = stops_after_s(state, name)

@@ -18,7 +18,7 @@ from cluster.features.backups.rules.lost_volumes import (
     age_of,
     choose_backups,
     fails_over_after_s,
-    is_cache,
+    is_restored_unasked,
     lost_with,
 )
 from cluster.features.backups.rules.obstacles import is_left_to_peers, shown_name
@@ -110,7 +110,7 @@ def _failovers(trial: Trial, names: Sequence[str], now: Timestamp) -> Mapping[st
     for name in names:
         group = groups.group_of(state, name)
         if group is None or not (
-            group.members[name].policy.failover_after_s or is_cache(state, name)
+            group.members[name].policy.failover_after_s or is_restored_unasked(state, name)
         ):
             continue
         if not trial.managers.have_majority:

@@ -22,7 +22,7 @@ from cluster.features.backups.rules.restore_plan import DAMAGE_HINT
 from cluster.features.backups.rules.stack_runs import common_moment, sets_at, were_together
 from cluster.features.volumes.rules import nodes_with_front, why_not_on
 from cluster.locality.homes import check_free, home_node, homes_of
-from cluster.locality.renewal import REBOOT_NS, has_only_anonymous_data, is_renewable
+from cluster.locality.renewal import REBOOT_NS, has_only_caches, is_renewable
 from cluster.locality.storage import Storage, storage_map
 from cluster.locality.twins import twins_in_failover
 from cluster.model.nodes.node import Node
@@ -172,8 +172,8 @@ def _of_common_run(state: ClusterState, name: str, names: Sequence[str]) -> list
     return sets_at(state, names, moment) if moment else []
 
 
-def is_cache(state: ClusterState, name: str) -> bool:
-    """Whether a volume comes back from its backup although it has no `failover_after`.
+def is_restored_unasked(state: ClusterState, name: str) -> bool:
+    """Whether a volume is a cache that comes back from its backup without `failover_after`.
 
     Its service would start empty on another node if it had no backups (`locality.renewal`). It does
     not wait for its old task either way. A node that was drained is down on purpose.
@@ -186,12 +186,14 @@ def is_cache(state: ClusterState, name: str) -> bool:
     node = home_node(state, name)
     if is_renewable(state, name) or (node is not None and node.spec.availability == "drain"):
         return False
-    return has_only_anonymous_data(state, storage_map(state).group_of(Storage("volume", name)))
+    return has_only_caches(state, storage_map(state).group_of(Storage("volume", name)))
 
 
 def fails_over_after_s(state: ClusterState, name: str) -> int:
     """Return about how long a failover waits, 0 if there is none; raises as `stops_after_s`."""
-    return REBOOT_NS // SECOND_NS if is_cache(state, name) else stops_after_s(state, name)
+    if is_restored_unasked(state, name):
+        return REBOOT_NS // SECOND_NS
+    return stops_after_s(state, name)
 
 
 def stops_after_s(state: ClusterState, name: str) -> int:

@@ -280,8 +280,7 @@ class _Loss:
         needs = storage_map(self._before).needs_of_slot(service, placed[0].slot)
         if any(one in self.fates and is_dispensable(self._before, one.name) for one in needs):
             text += (
-                f" That happens after {REBOOT_NS // SECOND_NS} seconds, and without the data of its"
-                " anonymous volumes."
+                f" That happens after {REBOOT_NS // SECOND_NS} seconds, and with an empty cache."
             )
         return text
 

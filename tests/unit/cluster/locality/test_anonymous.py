@@ -1,5 +1,6 @@
 """An anonymous volume to which a container has written is storage of its slot."""
 
+from collections.abc import Callable, Sequence
 from typing import Any
 
 import pytest
@@ -12,11 +13,13 @@ from cluster.features.backups.rules.groups import desired_backups
 from cluster.locality.homes import homes_of, use_volume
 from cluster.locality.renewal import is_dispensable
 from cluster.locality.restored import doubt_about
-from cluster.model.services.container import VolumeOptions
+from cluster.model.services.container import Mount, VolumeOptions
 from cluster.model.tasks.task_state import TaskState
+from cluster.model.volumes.volume import NodeVolume
 from cluster.orchestrator.restored_state import begin_restored
 from cluster.store.transaction import Transaction
 from stack.engine_api.backup_policy import BackupPolicy
+from stack.engine_api.path_records import Content
 from stack.engine_api.well_known import NAMESPACE_LABEL, SHARED, STOPPED_LABEL, VOLUME_LABEL
 from tests.simulation.storage_hosts import START_FIRST, one_writer
 from tests.support.cluster_model import ClusterModel
@@ -26,10 +29,10 @@ from tests.unit.cluster.locality.reporting_hosts import ReportingHosts, anonymou
 DATA = anonymous("db")
 
 
-def with_database(nodes: str = "abc") -> ReportingHosts:
+def with_database(nodes: str = "abc", image: str = "postgres:17") -> ReportingHosts:
     """The node a has the database, and is the last that a free task would get."""
     model = ReportingHosts(nodes)
-    model.deploy(mounting("db"))
+    model.deploy(mounting("db", image=image))
     model.report("a", DATA)
     model.deploy(mounting("busy", on="a", replicas=3))
     return model
@@ -98,8 +101,68 @@ def test_a_slot_that_fills_its_node_is_still_updated_there(limit: dict[str, Any]
     assert (task.node_id, task.spec.container.image) == ("a", "db:2")
 
 
-def test_a_reboot_keeps_the_data() -> None:
+def remove_node(model: ReportingHosts, name: str) -> None:
+    model.lose(name)
+    model.do(lambda tx: tx.delete(model.node(name)))
+
+
+def drain_node(model: ReportingHosts, name: str) -> None:
+    model.set_node(name, availability="drain")
+
+
+@pytest.mark.parametrize("image", ["postgres:17", "shop/uploads:1", "redis-exporter:1"])
+@pytest.mark.parametrize("take_away", [ReportingHosts.lose, remove_node, drain_node])
+def test_a_service_waits_for_its_data_however_long_its_node_is_away(
+    image: str, take_away: Callable[[ReportingHosts, str], None]
+) -> None:
+    model = with_database(image=image)
+    take_away(model, "a")
+    model.run_for(3600)
+    assert [task.node_id for task in model.wanted("db")] == [""]
+    assert (model.home(DATA.name), model.left()) == ("a", [])
+    assert f" {DATA.name} NODE`" in model.why("db")
+
+
+def test_it_returns_with_its_node_or_begins_empty_where_a_user_says() -> None:
     model = with_database()
+    model.lose("a")
+    model.run_for(600)
+    model.restore_node("a")
+    model.run_for(60)
+    assert model.where("db") == "a"
+    remove_node(model, "a")
+    model.do(lambda tx: use_volume(tx, DATA.name, model.node("c")))
+    model.run_for(60)
+    assert model.where("db") == "c"
+
+
+@pytest.mark.parametrize(
+    ("image", "mounts", "volumes", "is_given_up"),
+    [
+        ("redis:7", (), [DATA], True),
+        ("valkey/valkey:8", (), [DATA], True),
+        ("redis:7", (Mount(target="/var/lib"),), [DATA], False),
+        ("shop:1", (), [anonymous("db", target="/tmp")], True),
+        ("nginx:1", (), [anonymous("db", target="/var/cache/nginx")], True),
+        ("nginx:1", (), [anonymous("db", target="/var/log/nginx")], True),
+        ("nginx:1", (), [anonymous("db", target="/var/log/nginx"), DATA], False),
+        ("kafka:3", (), [anonymous("db", target="/tmp/kafka-logs")], False),
+        ("shop:1", (), [replace(anonymous("db", target="/tmp"), databases=("pg",))], False),
+    ],
+)
+def test_only_caches_are_given_up(
+    image: str, mounts: Sequence[Mount], volumes: Sequence[NodeVolume], *, is_given_up: bool
+) -> None:
+    model = ReportingHosts()
+    model.deploy(mounting("db", *mounts, image=image))
+    model.report("a", *volumes)
+    model.lose("a")
+    model.run_for(120)
+    assert [task.node_id for task in model.wanted("db")] == ["b" if is_given_up else ""]
+
+
+def test_a_reboot_keeps_a_cache() -> None:
+    model = with_database(image="redis:7")
     model.lose("a")
     assert "unless it is back within 90 seconds" in model.why("db")
     model.reboot_node("a")
@@ -108,8 +171,8 @@ def test_a_reboot_keeps_the_data() -> None:
     assert ([task.node_id for task in model.wanted("db")], model.left()) == (["a"], [])
 
 
-def test_a_slow_reboot_keeps_the_data_if_the_task_could_not_go_elsewhere() -> None:
-    model = with_database("a")
+def test_a_slow_reboot_keeps_a_cache_if_the_task_could_not_go_elsewhere() -> None:
+    model = with_database("a", "redis:7")
     model.lose("a")
     model.run_for(3600)
     model.restore_node("a")
@@ -117,8 +180,8 @@ def test_a_slow_reboot_keeps_the_data_if_the_task_could_not_go_elsewhere() -> No
     assert (model.where("db"), model.left()) == ("a", [])
 
 
-def test_a_service_without_other_storage_leaves_a_lost_node_and_what_stays_is_recorded() -> None:
-    model = with_database()
+def test_a_cache_leaves_a_lost_node_and_what_stays_is_recorded() -> None:
+    model = with_database(image="redis:7")
     assert is_dispensable(model.state, DATA.name)
     model.lose("a")
     model.run_for(60)
@@ -137,9 +200,9 @@ def test_no_other_node_can_be_chosen_for_it_while_a_write_may_be_unreported() ->
         model.do(lambda tx: use_volume(tx, DATA.name, model.node("b")))
 
 
-def test_beside_other_data_it_is_never_given_up_unasked() -> None:
+def test_beside_other_data_a_cache_is_never_given_up_unasked() -> None:
     model = ReportingHosts()
-    model.deploy(mounting("db", volume("data")))
+    model.deploy(mounting("db", volume("data"), image="redis:7"))
     model.report("a", having("data"), DATA)
     assert not is_dispensable(model.state, DATA.name)
     model.lose("a")
@@ -181,16 +244,13 @@ def test_replicas_with_a_cache_are_updated_one_by_one_on_their_nodes() -> None:
     assert model.slots("web") == before
 
 
-def test_replicas_with_a_cache_scale_and_leave_a_drained_node_at_once() -> None:
+def test_replicas_keep_their_nodes_when_they_are_scaled() -> None:
     model = with_caches()
     before = model.slots("web")
     model.deploy(mounting("web", replicas=1))
     assert model.slots("web") == {1: before[1]}
     model.deploy(mounting("web", replicas=4))
     assert model.slots("web").items() > before.items()
-    model.set_node(before[2], availability="drain")
-    model.run_for(20)
-    assert len(model.where("web").replace(before[2], "")) == 4
 
 
 def test_the_slot_with_data_remains_and_is_the_first_to_return() -> None:
@@ -226,9 +286,22 @@ def test_an_unwritten_one_draws_its_slot_but_blocks_nothing() -> None:
     assert (model.where("db"), homes_of(model.state), model.left()) == ("c", {}, [])
 
 
-def test_a_write_that_is_reported_after_the_slot_has_gone_on_is_set_aside() -> None:
+@pytest.mark.parametrize("there", ["empty", "written"])
+def test_a_slot_goes_back_to_a_late_first_write_unless_it_has_newer_data(there: Content) -> None:
     model = ReportingHosts()
     model.deploy(mounting("db"))
+    model.lose("a")
+    model.report("b", anonymous("db", content=there))
+    model.restore_node("a")
+    model.report("a", DATA)
+    model.run_for(60)
+    expected = ("a", []) if there == "empty" else ("b", [(DATA.name, "a")])
+    assert (model.where("db"), model.left()) == expected
+
+
+def test_a_cache_that_is_reported_after_the_slot_has_gone_on_is_set_aside() -> None:
+    model = ReportingHosts()
+    model.deploy(mounting("db", image="redis:7"))
     model.lose("a")
     model.restore_node("a")
     model.report("a", DATA)
@@ -264,7 +337,7 @@ def test_a_volume_that_only_has_the_labels_or_is_of_another_stack_keeps_nothing(
 
 
 def test_a_restored_cluster_waits_for_the_reports_of_its_nodes() -> None:
-    model = with_database()
+    model = with_database(image="redis:7")
     assert model.state.cluster is not None
     tx = Transaction(model.state, model.now)
     tx.update(model.state.cluster.begun_anew(7))
@@ -274,7 +347,7 @@ def test_a_restored_cluster_waits_for_the_reports_of_its_nodes() -> None:
     assert all(task.desired_state > TaskState.RUNNING for task in tx.state.tasks)
 
 
-def test_a_removed_replica_whose_node_was_removed_comes_back_empty() -> None:
+def test_a_removed_replica_whose_node_was_removed_waits_for_its_data() -> None:
     model = ReportingHosts()
     uploads = volume("uploads-{{.Task.Slot}}")
     model.deploy(mounting("web", uploads, replicas=3))
@@ -285,7 +358,9 @@ def test_a_removed_replica_whose_node_was_removed_comes_back_empty() -> None:
     model.do(lambda tx: tx.delete(lost))
     model.do(lambda tx: use_volume(tx, "uploads-3", model.node(model.slots("web")[1])))
     model.deploy(mounting("web", uploads, replicas=3))
-    assert sorted(model.slots("web")) == [1, 2, 3]
+    assert sorted(model.slots("web")) == [1, 2]
+    (waiting,) = (task for task in model.wanted("web") if task.slot == 3)
+    assert f"`stack volume use {anonymous('web', 3).name} NODE`" in waiting.status.error
 
 
 def test_warnings_name_the_anonymous_volume_as_what_replicas_do_not_share() -> None:
