@@ -78,7 +78,7 @@ class Volumes(Protocol):
         ...
 
     def changes(self) -> AbstractAsyncContextManager[AsyncIterator[str]]:
-        """Iterate over changes: the name of a volume that was removed, "" for any other.
+        """Iterate over changes: the name of a volume that stackd has removed, "" for any other.
 
         Raises:
             Unavailable: the engine ended the stream.

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from cluster.dispatcher.task_checks import checks_of
 from cluster.locality.host_names import naming_of
+from cluster.locality.vanished import NEEDED_VOLUMES_LABEL, needed_volumes
 from cluster.model.ids import ConfigId, NodeId, SecretId, ServiceId, TaskId
 from cluster.model.images.registry_login import RegistryLogin
 from cluster.model.meta import Meta
@@ -230,7 +231,8 @@ def _for_node(state: ClusterState, task: Task) -> Task:
 
     A one-off task loses its login. A service that ``stack`` has deployed gets `KEEPS_LABEL`, with
     which the node keeps the host names of its replicas. A stop timeout is sent only together with
-    the order to stop. `PREVIEW_LABEL` makes the node limit the containers of a preview.
+    the order to stop. `PREVIEW_LABEL` makes the node limit the containers of a preview, and
+    `NEEDED_VOLUMES_LABEL` keeps it from making volumes that have vanished.
     """
     if task.one_off:  # nodes store tasks, which must not hold a login
         one_off = OneOff(is_sole_writer=task.one_off.is_sole_writer, name=task.one_off.name)
@@ -240,6 +242,9 @@ def _for_node(state: ClusterState, task: Task) -> Task:
     if is_deployed_by_stack(state, task.service_name, task.service_labels):
         task = replace(task, service_labels={**task.service_labels, KEEPS_LABEL: "true"})
         task = replace(task, naming=naming_of(state, task))
+    if needed := needed_volumes(state, task):
+        labels = {**task.service_labels, NEEDED_VOLUMES_LABEL: " ".join(needed)}
+        task = replace(task, service_labels=labels)
     if is_preview(state, stack_of(task.service_labels)):
         task = replace(task, service_labels={**task.service_labels, PREVIEW_LABEL: "true"})
     return task

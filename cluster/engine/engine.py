@@ -73,6 +73,7 @@ class Engine:
                 f"engine {str(socket_path)!r}: must be unix:// and a socket's path"
             )
         self.socket = socket_path
+        self.removed_volumes: set[str] = set()  # by `remove_volume`, until their events were seen
         self._client = EngineClient(socket_path)
         self._sdk = SdkCalls(self._client)
         self._pulls = asyncio.Semaphore(PULLS)
@@ -369,7 +370,12 @@ class Engine:
         Raises:
             FailedPrecondition: a container has it.
         """
-        await self._sdk.call(lambda sdk: sdk.remove_volume(name))
+        self.removed_volumes.add(name)  # first, as the event may come before the answer
+        try:
+            await self._sdk.call(lambda sdk: sdk.remove_volume(name))
+        except ClusterError:
+            self.removed_volumes.discard(name)
+            raise
 
     # ---- images
 

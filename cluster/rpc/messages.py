@@ -257,7 +257,7 @@ class PublishLogsResponse(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 
 class VolumesReport(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """The named volumes of a node's engine, and those that a user has removed there."""
+    """The named volumes of a node's engine, and those that its stackd has removed."""
 
     volumes: tuple[NodeVolume, ...] = ()
     removed: tuple[str, ...] = ()

@@ -31,6 +31,7 @@ from cluster.executor.slots.adoptions import Adoptions
 from cluster.executor.volumes.volume_contents import VolumeContents
 from cluster.executor.volumes.volume_glances import Glance, VolumeGlances
 from cluster.locality.anonymous import volumes_among
+from cluster.locality.vanished import NEEDED_VOLUMES_LABEL
 from cluster.model.tasks.task import Task
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volumes.volume import NodeVolume, is_own
@@ -145,12 +146,13 @@ class NodeVolumes:
 
     @asynccontextmanager
     async def changes(self) -> AsyncIterator[AsyncIterator[str]]:
-        """Iterate over changes: the name of a volume that was removed, "" for any other.
+        """Iterate over changes: the name of a volume that stackd has removed, "" for any other.
 
         Raises:
             Unavailable: the engine ended the stream.
         """
         async with self._engine.events(_EVENTS) as events:
+            self._engine.removed_volumes.clear()  # their events were missed
             self._writing = await self._list_writers()
             self._contents.look_soon()  # for the events that were missed
             self._glances.look_soon()
@@ -184,11 +186,14 @@ class NodeVolumes:
             is_in_place = any(volume.name == name for volume in self._in_place)
             # With the first mount, the copy of a file that the volume has taken over is final.
             return "" if action == "mount" and is_in_place else None
+        is_own_removal = action == "destroy" and name in self._engine.removed_volumes
+        if is_own_removal:
+            self._engine.removed_volumes.remove(name)
         if _ANONYMOUS.fullmatch(name):
             return None
         self._contents.forget(name)
         self._glances.forget(name)
-        return name if action == "destroy" else ""
+        return name if is_own_removal else ""
 
     async def _update_writer(
         self, action: str | None, container: str, writing: dict[str, _Writer]
@@ -290,6 +295,26 @@ def compared_since_s(state_dir: Path) -> float:
         return path.stat().st_mtime
     except OSError:  # a full disk must not stop services: the next start notes it
         return math.inf
+
+
+async def check_needed(engine: Engine, task: Task, payload: Mapping[str, Any]) -> None:
+    """Refuse to create a container for which the engine would replace data with an empty volume.
+
+    Raises:
+        FailedPrecondition: a volume is gone that the leader expects here.
+    """
+    needed = task.service_labels.get(NEEDED_VOLUMES_LABEL, "").split()
+    for mount in payload["HostConfig"].get("Mounts") or ():
+        name = mount.get("Source")
+        if mount["Type"] != "volume" or name not in needed:
+            continue
+        try:
+            await engine.volume(name)
+        except NotFound as error:
+            raise FailedPrecondition(
+                f"volume {name} is missing on this node: restore it, or begin with an empty one:"
+                f" `stack volume use {name} NODE`"
+            ) from error
 
 
 async def check_volumes(

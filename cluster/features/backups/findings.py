@@ -39,6 +39,7 @@ from cluster.locality.homes import homes_of
 from cluster.locality.renewal import is_renewable
 from cluster.locality.restored import doubt_about, unreported_nodes, way_to_reports
 from cluster.locality.storage import storage_map
+from cluster.locality.vanished import may_begin_empty
 from cluster.model.ids import NodeId
 from cluster.model.messages.diagnosis import Finding, Severity, finding
 from cluster.model.nodes.node import Node
@@ -235,6 +236,8 @@ def volume_findings(state: ClusterState) -> Iterator[Finding]:
             continue
         if node is None:
             text = f"volume {name} was on this node, which was removed from the cluster"
+        elif may_begin_empty(state, name, home):
+            continue
         elif node.volumes is not None and all(volume.name != name for volume in node.volumes):
             text = f"volume {name} is missing, and its services wait for it"
         else:

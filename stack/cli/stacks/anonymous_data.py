@@ -128,7 +128,7 @@ def check_reachable(volumes: Iterable[Json]) -> None:
         StackError: a volume with data is on a node that is not ready.
     """
     for one in volumes:
-        if has_data(one) and one["NodeState"] != "ready":
+        if has_data(one) and _is_out_of_reach(one):
             raise StackError(
                 f"cannot discard the data in {described(one)}, as that node is {one['NodeState']},"
                 " so nothing was changed: bring the node back, or remove it from the cluster"
@@ -143,13 +143,18 @@ def remove_anonymous(
     Volumes that are listed as empty are removed too, as a last write may not be reported yet.
     """
     for one in volumes:
-        if one["NodeState"] != "ready" and not has_data(one):
+        if _is_out_of_reach(one) and not has_data(one):
             continue
         with contextlib.suppress(NotFound):  # a node removes unwritten ones by itself
             path = f"/stackyard/volumes/{quote(one['Name'], safe='')}"
             client.request("DELETE", path, {"node": one["NodeID"]})
         if has_data(one):
             report(f"discarded the data in {described(one)}")
+
+
+def _is_out_of_reach(volume: Json) -> bool:
+    """Whether a volume's node is away. A missing one has no state, and is only forgotten."""
+    return bool(volume.get("NodeState", "ready") != "ready")
 
 
 def check_recreated(

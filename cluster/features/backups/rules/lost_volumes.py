@@ -296,6 +296,9 @@ def _offsite_offer(state: ClusterState, name: str, now: Timestamp) -> Offer | No
 
 def _about_failover(state: ClusterState, name: str) -> str:
     """Return the end of an offer, which says whether the volume is restored automatically."""
+    node = home_node(state, name)
+    if node is not None and node.status.state == "ready":  # the volume has vanished there
+        return ""
     try:
         limit_s = fails_over_after_s(state, name)
     except FailedPrecondition as reason:
