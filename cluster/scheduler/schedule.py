@@ -46,6 +46,7 @@ from msgspec.structs import replace
 from cluster.errors import InvalidArgument
 from cluster.locality.anonymous import has_anonymous, node_of_unwritten
 from cluster.locality.claims import with_claims
+from cluster.locality.drains import wait_for_move
 from cluster.locality.former_writers import FormerWriters
 from cluster.locality.fronts.places import FrontPlaces
 from cluster.locality.left_directories import why_outdated
@@ -416,6 +417,8 @@ class _Pass:
 
     def _place_of(self, task: Task) -> AllowedNodes:
         """Return where a task may run, and stop the tasks that it waits for."""
+        if waiting := wait_for_move(self._state, self._places.needs_of(task)):
+            return waiting
         place = self._after_former_writers(task, self._places.place_of(task))
         renewal = self._places.renewal_for(task)
         if place == renewal.place:  # nothing else keeps it waiting

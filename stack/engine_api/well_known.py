@@ -88,10 +88,6 @@ REBOOT_LABEL: Final = "com.stackyard.reboot"
 DRAIN_STOPS_LABEL: Final = "com.stackyard.drain-stops-at"
 """On a drained node: tasks that cannot move run until this time, in seconds since 1970."""
 
-DRAIN_MOVES_LABEL: Final = "com.stackyard.drain-moves-until"
-"""On a drained node: until this time, in the same unit, a command may still move its anonymous
-volumes, and their tasks wait for that."""
-
 CLEANUP_LABEL: Final = "com.stackyard.cleanup"
 """On the cluster: if it is "off", nodes remove no images and no build cache by themselves."""
 

@@ -21,12 +21,12 @@ from typing import Final, NamedTuple, Protocol
 
 from msgspec.structs import replace
 
-from stack.deploy.draining.front_warnings import front_warnings
+from stack.deploy.draining.drain_trial import try_drain, wait_for_moves
 from stack.deploy.draining.node_data import data_on
 from stack.deploy.draining.rebalancing import request_rebalancing, wait_until_balanced
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Node, node_name
-from stack.engine_api.well_known import DRAIN_MOVES_LABEL, DRAIN_STOPS_LABEL
+from stack.engine_api.well_known import DRAIN_STOPS_LABEL
 from stack.errors import NotConverged, StackError
 from stack.hosts import reboot_rules, restarts
 from stack.hosts.destination import SSH_LABEL, THIS_HOST
@@ -39,7 +39,7 @@ from stack.hosts.restarts import AGAIN, NodeHosts
 from stack.hosts.steps import apt_step, step
 from stack.hosts.updates import Updates
 from stack.hosts.upgrade_order import Member, member_of, reason_to_wait, steps
-from stack.hosts.volume_moves import Departures, LastWrites, take_snapshot
+from stack.hosts.volume_moves import Departures, take_snapshot
 
 _REFUSAL_S: Final = 2 * 3600
 """A host whose turn was given up serves visitors again after this time; apt is given less."""
@@ -47,7 +47,7 @@ _REFUSAL_S: Final = 2 * 3600
 _POSTPONEMENT_S: Final = 2 * 3600
 """The drain of a turn that was given up stops the remaining tasks after this time."""
 
-_NO_TURN: Final = {LABEL: "", DRAIN_STOPS_LABEL: "", DRAIN_MOVES_LABEL: ""}
+_NO_TURN: Final = {LABEL: "", DRAIN_STOPS_LABEL: ""}
 """The change of a node's labels that ends its turn."""
 
 _OWN_BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
@@ -141,14 +141,10 @@ class Reboot:
             yield f"An earlier run has rebooted {', '.join(done)}."
         if missing := reboot_rules.missing_replicas(now, {}):
             yield f"Replicas are missing already: {missing}."
-        moves_all = self._request.moves_volumes
         for number, one in enumerate(self._in_order(), 1):
             remark = ", unfinished" if one.id in self._begun else ""
             yield f"Step {number}: {one.name} ({one.role}{remark})"
-            for line in reboot_rules.consequences(now, nodes[one.id], moves_all=moves_all):
-                yield f"  {line}"
-            if not moves_all:
-                yield from (f"  {line}" for line in front_warnings(self._client, one.id))
+            yield from (f"  {line}" for line in self._consequences(now, nodes[one.id]))
         yield "Clients that know only one host's address get no answer while that host reboots."
         if (self._client.cluster()["Spec"].get("EncryptionConfig") or {}).get("AutoLockManagers"):
             yield (
@@ -196,6 +192,14 @@ class Reboot:
         ]
         change_cluster_label(self._client, LABEL, lambda _: "")
         return warnings
+
+    def _consequences(self, now: Snapshot, node: Node) -> list[str]:
+        if self._request.moves_volumes:
+            moving = reboot_rules.volumes_to_move(now, node["ID"])
+            return [*reboot_rules.consequences(now, node, moving)]
+        trial = try_drain(self._client, node)
+        fronts = (effect["Text"] for effect in trial.effects if effect["Kind"] == "front")
+        return [*reboot_rules.consequences(now, node, trial.moving), *fronts]
 
     def _check_host(self, one: Member) -> None:
         self._hosts.read_installation(one)
@@ -290,18 +294,22 @@ class Reboot:
     def _drain(self, one: Member) -> None:
         """Drain a node, and wait until only the tasks that cannot move are left there."""
         self._wait_for_others(one)
-        last_writes = LastWrites(self._client, one.id)
-        if self._client.node(one.id)["Spec"]["Availability"] != "drain":
+        node = self._client.node(one.id)
+        if self._request.moves_volumes and node["Spec"]["Availability"] != "drain":
             # The pause keeps new data away from the node.
             change_spec(self._client, one.id, {}, Availability="pause")
             self._move_volumes(one)
+        leaving = try_drain(self._client, node).moving
         postponed = {DRAIN_STOPS_LABEL: str(int(self._client.now_s()) + _POSTPONEMENT_S)}
-        change_spec(self._client, one.id, postponed | last_writes.labels(), Availability="drain")
-        self._host(one).say(f"draining {one.name}")
-        with last_writes.awaited() as written:
-            if written:
-                self._move_last_writes(one, written)
+        change_spec(self._client, one.id, postponed, Availability="drain")
+        report = self._host(one).say
+        report(f"draining {one.name}")
+        trial = wait_for_moves(self._client, node, report)
+        for name in leaving:
+            if name in trial.failures:
+                raise StackError(f"volume {name} could not be moved: {trial.failures[name]}")
         self._wait_for_ends(one, reboot_rules.still_moving)
+        wait_for_moves(self._client, node, report)  # of what tasks first wrote when they stopped
 
     def _stop_remaining_tasks(self, one: Member) -> None:
         if names := reboot_rules.still_leaving(self._snapshot(), one.id):
@@ -318,27 +326,13 @@ class Reboot:
         self._wait(why_not)
 
     def _move_volumes(self, one: Member) -> None:
-        departures = self._departures(one)
-        for name in self._volumes_to_move(one):
-            departures.move(name)
-            self._wait_for_services()
-
-    def _move_last_writes(self, one: Member, written: set[str]) -> None:
-        """Move volumes without a wait in between: the services of the others are down meanwhile."""
-        departures = self._departures(one)
-        for name in self._volumes_to_move(one):
-            if name in written:
-                departures.move(name)
-
-    def _departures(self, one: Member) -> Departures:
         def move(name: str, target_id: str) -> None:
             self._jobs.move(name, one.id, target_id)
 
-        return Departures(self._client, one.id, move)
-
-    def _volumes_to_move(self, one: Member) -> list[str]:
-        moves_all = self._request.moves_volumes
-        return reboot_rules.volumes_to_move(self._snapshot(), one.id, moves_all=moves_all)
+        departures = Departures(self._client, one.id, move)
+        for name in reboot_rules.volumes_to_move(self._snapshot(), one.id):
+            departures.move(name)
+            self._wait_for_services()
 
     def _refuse_visitors(self, one: Member) -> None:
         """Make load balancers turn away from a host before it stops answering."""

@@ -4,14 +4,13 @@ All functions work on a `Snapshot` of what the API lists, and send nothing.
 """
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence, Set
+from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from stack.check.kept_storage import suits
 from stack.deploy.draining.node_data import NodeData
 from stack.deploy.waiting.task_status import has_ended, state_of
 from stack.engine.payloads import Json, Node, Service, Task, node_name
-from stack.engine_api.anonymous_volumes import is_anonymous
 from stack.engine_api.backup_policy import defaults_in, policy_in
 from stack.engine_api.proxy import HTTP_PORT, HTTPS_PORT
 from stack.hosts.growth import SAFE_MANAGERS
@@ -67,17 +66,6 @@ def still_moving(now: Snapshot, node_id: str) -> list[str]:
     return sorted(moving)
 
 
-def still_writing(now: Snapshot, node_id: str, services: Set[str]) -> list[str]:
-    """Return those `services` that are `still_moving`, and whose next task waits for the stop.
-
-    A task with the order start-first is not awaited, as its replacement has volumes of its own.
-    """
-    elsewhere = (task for task in now.tasks if task.get("NodeID") != node_id)
-    started = {_slot(task) for task in elsewhere if task.get("DesiredState") == "running"}
-    awaited = now._replace(tasks=[task for task in now.tasks if _slot(task) not in started])
-    return [name for name in still_moving(awaited, node_id) if name in services]
-
-
 def still_leaving(now: Snapshot, node_id: str) -> list[str]:
     """Return the services whose tasks have yet to end on a drained node.
 
@@ -99,26 +87,14 @@ def still_leaving(now: Snapshot, node_id: str) -> list[str]:
     return sorted(names)
 
 
-def volumes_to_move(now: Snapshot, node_id: str, *, moves_all: bool) -> list[str]:
-    """Return the volumes that leave a node before its drain.
-
-    Without `moves_all` they are the anonymous volumes of services whose stack has no other data
-    there, as the cluster would start those services empty elsewhere.
-    """
+def volumes_to_move(now: Snapshot, node_id: str) -> list[str]:
+    """Return the volumes that --move-volumes takes off a node before its drain."""
     data = _binding_data(now, node_id)
-    staying = [one for one in data if one in now.data.paths]
-    if not moves_all:
-        staying = [one for one in data if not leaves_unasked(one)]
-    bound = _users(staying)
+    bound = _users([one for one in data if one in now.data.paths])
     bound |= {_name(one) for one in now.services if not _other_places(now, one, node_id)}
     for _ in data:  # services that share a volume stay together
         bound |= _users([one for one in data if bound.intersection(one["Services"])])
     return [one["Name"] for one in data if bound.isdisjoint(one["Services"])]
-
-
-def leaves_unasked(data: Json) -> bool:
-    """Whether data is of the kind that moves before a drain without --move-volumes."""
-    return is_anonymous(data["Name"], data.get("Labels") or {}) and not data.get("StaysWithStack")
 
 
 def stopped_volumes(now: Snapshot, node_id: str, listed: Sequence[Json]) -> list[Json]:
@@ -152,9 +128,8 @@ def may_have_balancer(now: Snapshot) -> bool:
     return len(now.nodes) > 1 and bool(ports & {HTTP_PORT, HTTPS_PORT})
 
 
-def consequences(now: Snapshot, node: Node, *, moves_all: bool) -> Iterator[str]:
-    """Yield a sentence for everything that is down or interrupted by the reboot of a node."""
-    moving = volumes_to_move(now, node["ID"], moves_all=moves_all)
+def consequences(now: Snapshot, node: Node, moving: Sequence[str]) -> Iterator[str]:
+    """Yield a sentence for all that a node's reboot interrupts, if `moving` volumes leave it."""
     for service in sorted(now.services, key=_name):
         if effect := _effect_on(now, service, node, moving):
             yield f"{_name(service)} {effect}"

@@ -9,6 +9,7 @@ import shlex
 from collections.abc import Callable, Sequence
 from typing import Final, Self
 
+from stack.deploy.draining.drain_trial import wait_for_moves
 from stack.deploy.draining.rebalancing import wait_until_empty
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
@@ -235,6 +236,7 @@ class Removal:
             change_spec(client, node["ID"], {}, Availability="drain")
             if node["Status"]["State"] == "ready":
                 wait_until_empty(client, [node], timeout_s=self._timeout_s, report=host.say)
+                wait_for_moves(client, node, host.say)
             if move:
                 self._moved[host] = _old_copies_on(client, node)
 

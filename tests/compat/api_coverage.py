@@ -316,6 +316,9 @@ OWN_OPERATIONS: dict[str, str] = {
     "POST /stackyard/stack-restores/{name}": _WHOLE_STACK,
     "GET /stackyard/volumes/{name}/undo": _WHOLE_STACK,
     "POST /stackyard/volumes/{name}/undo": _WHOLE_STACK,
+    "GET /stackyard/nodes/{id}/drain": (
+        "simulation/test_drained_stacks.py::test_the_trial_of_a_drain_foretells_it_and_changes_nothing"
+    ),
     "GET /stackyard/nodes/{id}/front-warnings": (
         "unit/cluster/locality/test_fronts.py::test_commands_warn_and_a_move_asks_a_person"
     ),

@@ -244,6 +244,7 @@ class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
     backup_error: str = msgspec.field(default="", name="copy_error")  # of the last backup run
     # Why the failover has not happened, until the node is back.
     failover_error: str = msgspec.field(default="", name="recovery_error")
+    move_error: str = ""  # why the volume has not left its drained node
     restore_test: RestoreTest | None = msgspec.field(default=None, name="proof")  # the last one
     content: Content = ""
     databases: tuple[str, ...] = ()

@@ -1,7 +1,6 @@
 """``stack node``: manages the nodes of the cluster."""
 
 import contextlib
-import sys
 from collections.abc import Iterable, Iterator
 from functools import partial
 from shlex import quote
@@ -18,8 +17,8 @@ from stack.console.option_groups import repeated_option
 from stack.console.output.listings import show_tasks
 from stack.console.output.tables import Listing, list_options, object_format_option, show_objects
 from stack.console.terminal import say
-from stack.deploy.draining.front_warnings import front_warnings
-from stack.deploy.draining.node_data import NodeData, data_on
+from stack.deploy.draining.drain_trial import try_drain, wait_for_moves
+from stack.deploy.draining.node_data import data_on
 from stack.deploy.draining.rebalancing import (
     request_rebalancing,
     wait_until_balanced,
@@ -27,7 +26,6 @@ from stack.deploy.draining.rebalancing import (
 )
 from stack.engine.client import EngineClient, repeated_if_changed
 from stack.engine.payloads import Json, Node, node_name
-from stack.engine_api.anonymous_volumes import is_anonymous
 from stack.engine_api.docker_phrases import AMBIGUOUS
 from stack.engine_api.well_known import DRAIN_STOPS_LABEL
 from stack.errors import EngineError, StackError, UsageError
@@ -199,17 +197,14 @@ def update(
 ) -> None:
     """Change a node's availability and labels.
 
-    Unlike 'stack node drain', --availability drain moves no data.
+    --availability drain acts like 'stack node drain', but does not wait for volumes to move.
     """
     if not (availability or added or removed):
         raise UsageError("nothing to change: use --availability, --label-add or --label-rm")
 
     warnings: list[str] = []
     if availability == "drain":
-        drained = _find(client, name)
-        print_warnings(front_warnings(client, drained["ID"]))
-        # The warnings are collected first, because a drain gives up some volumes at once.
-        warnings = list(_drain_warnings(data_on(client, [drained])))
+        warnings = try_drain(client, _find(client, name)).warnings
     members = {"Availability": availability} if availability else {}
     _update_node(client, name, pairs("--label-add", added), removed, **members)
     say(name)
@@ -288,92 +283,46 @@ def drain(
     Other tasks stop as soon as their replacement is prepared, or has found no node. With update
     order start-first they stop only when the replacement runs.
     """
-    from stack.hosts.volume_moves import LastWrites  # slow to import
-
     found = [_find(client, name) for name in names]
-    # Before the moves, so that a first write is either moved with them or awaited afterwards.
-    last_writes = {one["ID"]: LastWrites(client, one["ID"]) for one in found}
+    report = partial(say, err=True)  # scripts read the names of the nodes from standard output
+    # No volume may move to a node that is drained next.
+    paused = [one for one in found[1:] if one["Spec"].get("Availability") == "active"]
     if move_volumes:
-        _move_volumes_away(client, found, moves_all=True, no_mirror=no_mirror)
-    else:
-        _take_anonymous_volumes_along(client, found)
-    # The warnings are collected first, because a drain gives up some volumes at once.
-    warnings = list(_drain_warnings(data_on(client, found)))
+        paused = found
+        for one in found:
+            if one["Spec"].get("Availability") == "drain":
+                wait_for_moves(client, one, report)  # the pause would cancel them
+    with _paused(client, paused):
+        if move_volumes:
+            _move_volumes_away(client, found, no_mirror=no_mirror)
+        warnings = [text for one in found for text in try_drain(client, one).warnings]
     for one in found:
-        print_warnings(front_warnings(client, one["ID"]))
         # An interrupted reboot may have left this label.
         postponing = {DRAIN_STOPS_LABEL}.intersection(one["Spec"].get("Labels") or ())
-        labels = last_writes[one["ID"]].labels()
-        _update_node(client, one["ID"], labels, postponing, Availability="drain")
+        _update_node(client, one["ID"], {}, postponing, Availability="drain")
         say(node_name(one))
     print_warnings(warnings)
-    for one in found:
-        with last_writes[one["ID"]].awaited() as written:
-            if written:
-                _take_last_writes_along(
-                    client, one, written, moves_all=move_volumes, no_mirror=no_mirror
-                )
+
+    def follow_moves() -> None:
+        for one in found:
+            trial = wait_for_moves(client, one, report)
+            further = [text for text in trial.warnings if text not in warnings]
+            print_warnings(further)
+            warnings.extend(further)
+
+    follow_moves()
     if wait:
         wait_until_empty(client, found, timeout_s=timeout_s, report=say)
+        follow_moves()  # a task may write its first data when it stops, as Redis does
 
 
-def _take_anonymous_volumes_along(client: EngineClient, nodes: list[Node]) -> None:
-    """Move the volumes that a reboot would move. The drain goes on if that fails."""
-    from stack.hosts.reboot_rules import leaves_unasked  # slow to import
-
-    volumes = data_on(client, nodes).volumes
-    with_data = (one for one in volumes if not one.get("IsRenewable") and not one.get("IsIdle"))
-    if not any(leaves_unasked(one) and one.get("NodeState") == "ready" for one in with_data):
-        return
+@contextlib.contextmanager
+def _paused(client: EngineClient, nodes: list[Node]) -> Iterator[None]:
+    """Pause nodes, and give them their earlier availability if the block fails."""
     try:
-        with contextlib.redirect_stdout(sys.stderr):  # scripts read the names of the nodes there
-            _move_volumes_away(client, nodes, moves_all=False, no_mirror=False)
-    except StackError as error:
-        print_warnings([f"anonymous volumes stay behind: {error}"])
-
-
-def _take_last_writes_along(
-    client: EngineClient, drained: Node, written: set[str], *, moves_all: bool, no_mirror: bool
-) -> None:
-    """Move the volumes that have got their first data during a drain; warn of those that stay."""
-    from stack.features.volumes.transfers import move_volume  # slow to import
-    from stack.hosts.reboot_rules import volumes_to_move
-    from stack.hosts.volume_moves import Departures, take_snapshot
-
-    move = partial(move_volume, client, source=drained["ID"], no_mirror=no_mirror)
-    departures = Departures(client, drained["ID"], move)
-    leaving = volumes_to_move(take_snapshot(client), drained["ID"], moves_all=moves_all)
-    try:
-        with contextlib.redirect_stdout(sys.stderr):  # scripts read the names of the nodes there
-            for name in sorted(written.intersection(leaving)):
-                departures.move(name)
-    except StackError as error:
-        print_warnings([f"anonymous volumes stay behind: {error}"])
-    staying = [one for one in data_on(client, [drained]).volumes if one["Name"] in written]
-    print_warnings(list(_drain_warnings(NodeData(staying, paths=[]))))
-
-
-def _move_volumes_away(
-    client: EngineClient, nodes: list[Node], *, moves_all: bool, no_mirror: bool
-) -> None:
-    """Pause nodes and move their volumes to others; after a failure, undo the pause."""
-    from stack.features.volumes.transfers import move_volume  # slow to import
-    from stack.hosts.reboot_rules import volumes_to_move
-    from stack.hosts.volume_moves import Departures, take_snapshot
-
-    try:
-        for one in nodes:  # all first: no volume may move to a node that is drained next
-            if moves_all or one["Spec"].get("Availability") != "drain":
-                _update_node(client, one["ID"], {}, Availability="pause")
         for one in nodes:
-            if moves_all:
-                names = [volume["Name"] for volume in data_on(client, [one]).volumes]
-            else:
-                names = volumes_to_move(take_snapshot(client), one["ID"], moves_all=False)
-            move = partial(move_volume, client, source=one["ID"], no_mirror=no_mirror)
-            departures = Departures(client, one["ID"], move)
-            for name in names:
-                departures.move(name)
+            _update_node(client, one["ID"], {}, Availability="pause")
+        yield
     except BaseException:  # also Ctrl-C: services stopped for a move continue where they were
         for one in nodes:
             before = one["Spec"].get("Availability") or "active"
@@ -381,40 +330,15 @@ def _move_volumes_away(
         raise
 
 
-def _drain_warnings(data: NodeData) -> Iterator[str]:
-    """Yield a warning for each volume or path that stays behind, or that pins a task to a node.
+def _move_volumes_away(client: EngineClient, nodes: list[Node], *, no_mirror: bool) -> None:
+    from stack.features.volumes.transfers import move_volume  # slow to import
+    from stack.hosts.volume_moves import Departures
 
-    Data that is "set aside" stays on its node, but the service no longer uses it.
-    """
-    used_volumes = [volume for volume in data.volumes if not volume.get("IsIdle")]
-    for one in (*data.paths, *used_volumes):
-        name = one["Name"]
-        services = ", ".join(one["Services"])
-        if one.get("IsRenewable"):
-            continue
-        if one.get("IsDispensable") and not one.get("StaysWithStack"):
-            yield (
-                f"{services} starts on another node without the data in its anonymous volume"
-                f" {name}, which is set aside on {one['Node']}: see 'stack volume ls'"
-            )
-            continue
-        is_unsettled = one.get("IsInDoubt") or one.get("Hold")
-        if is_unsettled and is_anonymous(name, one.get("Labels") or {}):
-            yield (
-                f"{services} may later start on another node without the data in its anonymous"
-                f" volume {name}, which is then set aside on {one['Node']}. To keep the service"
-                f" with it, run: stack node update --availability active {quote(one['Node'])}"
-            )
-            continue
-        reason = f"volume {name}: stack volume move {name} NODE"
-        if name.startswith("/"):
-            reason = f"path {name}: copy its files, then: stack volume use {quote(name)} NODE"
-        elif one.get("IsDispensable"):
-            reason += ". If the stack's other data leaves first, it starts empty"
-        yield (
-            f"the drain stops {services} on {one['Node']} until the node is active again."
-            f" To run it on another node, move its {reason}"
-        )
+    for one in nodes:
+        move = partial(move_volume, client, source=one["ID"], no_mirror=no_mirror)
+        departures = Departures(client, one["ID"], move)
+        for volume in data_on(client, [one]).volumes:
+            departures.move(volume["Name"])
 
 
 @node.command("rebalance")

@@ -5,7 +5,6 @@ from typing import NamedTuple
 
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Node
-from stack.engine_api.anonymous_volumes import is_anonymous
 from stack.errors import NotFound
 
 
@@ -33,14 +32,3 @@ def data_on(client: EngineClient, nodes: Iterable[Node]) -> NodeData:
 
     volumes = [volume for volume in in_use("Volumes") if volume["Use"] == "data"]
     return NodeData(volumes, in_use("Paths"), listed.get("WaitingParts", ()))
-
-
-def unwritten_anonymous_on(client: EngineClient, node_id: str) -> list[Json]:
-    """Return the anonymous volumes of a ready node in which it has seen no data so far."""
-    try:
-        volumes = client.volumes().get("Volumes", ())
-    except NotFound:
-        return []
-    here = (one for one in volumes if one["NodeID"] == node_id and one.get("NodeState") == "ready")
-    unwritten = (one for one in here if one.get("Content") in ("empty", "given"))
-    return [one for one in unwritten if is_anonymous(one["Name"], one.get("Labels"))]

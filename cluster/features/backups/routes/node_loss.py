@@ -1,4 +1,4 @@
-"""Handles the question what the loss of a node would do; `rules.node_loss` has the answer.
+"""Handles the questions what the loss or the drain of a node would do; `rules` has the answers.
 
 The leader answers about one node, as it knows the memory in use; any manager lists the dependences.
 Deploy tokens may not ask: whether a service finds room depends on other stacks, and the reasons
@@ -18,6 +18,7 @@ from cluster.api.routing import Routes
 from cluster.commands.lookup import find_node
 from cluster.features.backups.dependences import RecentDependences
 from cluster.features.backups.rules.loss_trial import managers_without
+from cluster.features.backups.rules.node_drain import forecast_drain
 from cluster.features.backups.rules.node_loss import Dependence, Effect, LossForecast, uncertainty
 from cluster.model.ids import NodeId
 from cluster.model.messages.usage import UsageSample
@@ -52,6 +53,25 @@ async def show_loss(api: RequestContext, request: ApiRequest) -> web.StreamRespo
         }
 
     return json_response(await compute(answer))
+
+
+@ROUTES.add("GET", "/stackyard/nodes/{id}/drain", dashboard="look", is_plain=True)
+async def show_drain(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Say what a drain of a node does to its services, and which volumes have yet to leave it."""
+    state = api.state
+    now = api.clock.now()
+    node = find_node(state, request.parameter("id"))
+    forecast = await compute(lambda: forecast_drain(state, node, now))
+    return json_response(
+        {
+            "NodeID": node.id,
+            "Node": node.shown_name,
+            "IsDrained": node.spec.availability == "drain",
+            "Moving": list(forecast.moving),
+            "Failures": dict(forecast.failures),
+            "Effects": [_effect_json(effect) for effect in forecast.effects],
+        }
+    )
 
 
 @ROUTES.add("GET", "/stackyard/dependences", dashboard="look", is_plain=True)

@@ -1,8 +1,8 @@
-"""Plays the loss of a node through on a copy of the state, with the leader's own reconcilers.
+"""Plays the loss or drain of a node through on a copy of the state, with the leader's reconcilers.
 
 So a forecast follows every rule of the orchestrator, the allocator and the scheduler, and the tasks
-compete for room as they would. `node_loss` puts the result into words. No agent takes part: a task
-counts as placed once it has a node.
+compete for room as they would. `node_loss` and `node_drain` put the result into words. No agent
+takes part: a task counts as placed once it has a node.
 """
 
 from collections.abc import Sequence
@@ -15,6 +15,8 @@ from cluster.allocator.allocate import NEW_TASKS, Allocator
 from cluster.locality.renewal import REBOOT_NS
 from cluster.model.meta import Meta
 from cluster.model.nodes.node import Node
+from cluster.model.tasks.task import TaskStatus
+from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp, after
 from cluster.orchestrator.replicated_services import ReplicatedServices
 from cluster.raft.quorum import majority
@@ -69,8 +71,24 @@ class LossTrials:
         state = self._state.apply([loss])
         if not managers.have_majority:
             return Trial(node, managers, state)
+        return Trial(node, managers, self._settled(state, loss))
+
+    def empty(self, node: Node) -> ClusterState:
+        """Return the state once the tasks of a node, which must be drained in it, have ended."""
+        ended = TaskStatus(state=TaskState.SHUTDOWN, timestamp=self._now)
+        tasks = (
+            one for one in self._state.tasks_of_node(node.id) if not one.status.state.is_terminal
+        )
+        ends = [
+            replace(task, desired_state=max(task.desired_state, TaskState.SHUTDOWN), status=ended)
+            for task in tasks
+        ]
+        return self._settled(self._state.apply([*map(Updated, ends)]), Updated(node))
+
+    def _settled(self, state: ClusterState, of_node: Change) -> ClusterState:
+        """Let the reconcilers replace the tasks of a node that has changed."""
         services = ReplicatedServices()
-        for key in services.keys_of(loss, state):
+        for key in services.keys_of(of_node, state):
             state = self._after(state, services.reconcile(state, key, self._now, self._new_id))
         state = self._after(state, Allocator().reconcile(state, NEW_TASKS, self._now, self._new_id))
         for moment in (self._now, after(self._now, REBOOT_NS)):  # some tasks wait for a reboot
@@ -78,7 +96,7 @@ class LossTrials:
             state = self._after(state, plan)
             if plan.wake_at is None:
                 break
-        return Trial(node, managers, state)
+        return state
 
     def _new_id(self) -> str:
         return f"trial{next(self._numbers):020}"

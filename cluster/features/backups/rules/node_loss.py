@@ -46,7 +46,9 @@ from stack.engine_api.wording import counted, format_size, name_some
 _MOST_NAMED: Final = 5  # in one sentence; the others are counted
 _OWN_HOSTS: Final = ("localhost", "127.")  # a registry there is a service of the cluster
 
-Kind = Literal["nodes", "managers", "service", "data", "backups", "domains", "images", "memory"]
+Kind = Literal[
+    "nodes", "managers", "service", "data", "backups", "domains", "images", "memory", "front"
+]
 
 _SEVERITIES: Final[Mapping[str, Severity]] = {
     "no majority": "error",
@@ -59,6 +61,8 @@ _SEVERITIES: Final[Mapping[str, Severity]] = {
     "fails over": "warning",
     "interrupted": "warning",
     "reduced": "warning",
+    "moves with data": "warning",
+    "stays": "warning",
     "restore by hand": "warning",
     "off-site only": "warning",
 }
@@ -75,7 +79,7 @@ _RESTORED: Final = ("fails over", "restore by hand")
 
 
 class Effect(NamedTuple):
-    """What the loss of a node does to one thing; `command` is what a person then has to run."""
+    """What the loss or drain of a node does to one thing; `command` is a person's remedy."""
 
     kind: Kind
     name: str

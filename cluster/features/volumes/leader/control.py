@@ -9,7 +9,7 @@ are the other volumes that its services need on the same node.
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from collections.abc import Callable, Coroutine, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final, NamedTuple
@@ -22,10 +22,11 @@ from cluster.errors import ClusterError, FailedPrecondition, NotFound, NotLeader
 from cluster.features.volumes.first_fills import FillPlan, FirstFill, plan_first_fill, unfinished_on
 from cluster.features.volumes.leader import fill_quotas
 from cluster.features.volumes.leader.cancellation import Cancellation, of_job
+from cluster.features.volumes.leader.drain_moves import DrainMoves
 from cluster.features.volumes.leader.pipes import Write
 from cluster.features.volumes.leader.replacements import NewData, Replacement, VolumeReplacements
 from cluster.features.volumes.leader.take_overs import TakeOvers
-from cluster.features.volumes.leader.transfers import Report, VolumeTransfers
+from cluster.features.volumes.leader.transfers import Report, VolumeTransfers, Work
 from cluster.features.volumes.rules import companions, lack_of_room, node_to_compare
 from cluster.features.volumes.steps import Compare, GetSizes, Remove
 from cluster.locality.homes import check_free, forget_home, release_all
@@ -55,7 +56,6 @@ MAX_CHUNKS: Final = 8
 _MOST_SHOWN_REFUSALS: Final = 5
 """An error gives the reasons of so many nodes, so that it stays readable in a large cluster."""
 
-Work = Callable[[Report], Awaitable[None]]
 Listing = Callable[
     [ClusterState, Timestamp, Callable[[dict[str, Any]], bool] | None], dict[str, Any]
 ]
@@ -88,6 +88,7 @@ class VolumeControl:
         self.take_overs = TakeOvers(store, requests, clock, self.transfers)
         self._quotas = fill_quotas.FillQuotas(clock)
         self.loops: list[Callable[[], Coroutine[Any, Any, None]]] = [self.replacements.run]
+        self.loops.append(DrainMoves(store, self.transfers, self, clock).run)
         self.listings: list[Listing] = []
         self._group: TaskGroup | None = None
         self._jobs: dict[str, _Job] = {}

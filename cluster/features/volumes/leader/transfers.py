@@ -15,7 +15,7 @@ its services need on the same node.
 
 import asyncio
 import shlex
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from typing import Final, NamedTuple
@@ -82,6 +82,9 @@ _CHANGED: Final = "the volumes of the services have changed meanwhile"
 
 Report = Callable[[str], None]
 """Takes a text that shows users the progress."""
+
+Work = Callable[[Report], Awaitable[None]]
+"""What a job does."""
 
 
 class _Transfer(NamedTuple):

@@ -56,7 +56,8 @@ def add_data(now: Any, name: str, *services: str, **members: Any) -> None:
 
 
 def said(now: Any, *, moves_all: bool = False) -> str:
-    return "\n".join(rules.consequences(now, now.nodes[0], moves_all=moves_all))
+    moving = rules.volumes_to_move(now, "h1") if moves_all else []
+    return "\n".join(rules.consequences(now, now.nodes[0], moving))
 
 
 @pytest.mark.parametrize(
@@ -110,7 +111,7 @@ def test_volumes_stay_with_the_path_of_a_service_that_shares_one() -> None:
     add_data(now, "shared", "app", "worker")
     add_data(now, "/srv", "app")
     add_data(now, "free", "db")
-    assert rules.volumes_to_move(now, "h1", moves_all=True) == ["free"]
+    assert rules.volumes_to_move(now, "h1") == ["free"]
 
 
 def test_only_replicas_that_ran_at_first_and_are_still_wanted_are_waited_for() -> None:
@@ -191,14 +192,13 @@ def test_tasks_that_cannot_move_are_not_awaited_until_they_are_told_to_stop() ->
     assert rules.still_moving(now, "h1") == ["db", "web"]
 
 
-def test_an_anonymous_volume_moves_unless_the_cluster_keeps_it_with_its_stack() -> None:
+def test_a_service_is_only_interrupted_if_the_leader_moves_its_volume() -> None:
     now = cluster()
     name = anonymous_name("cache", 1, "/data")
     add_service(now, "cache", "h1")
     add_data(now, name, "cache", Labels=anonymous_labels("shop", "cache", 1, "/data"))
-    assert rules.volumes_to_move(now, "h1", moves_all=False) == [name]
-    now.data.volumes[0]["StaysWithStack"] = True
-    assert rules.volumes_to_move(now, "h1", moves_all=False) == []
+    [line] = rules.consequences(now, now.nodes[0], [name])
+    assert line == f"cache is interrupted while its data moves: {name}"
     assert "cache is down until h1 is back" in said(now)
 
 
