@@ -28,9 +28,8 @@ about a lease names who deploys, which not every token may know.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from cluster.api.tokens.token_images import TokenImages
 from cluster.commands.access.preview_tokens import narrowed
@@ -97,8 +96,20 @@ class TokenLimits(NamedTuple):
             self.rates.record(self.token.id, written_bytes(change, before), tx.now / SECOND_NS)
 
 
+class Rehearsal[T](NamedTuple):
+    """A transaction that was thrown away, the state that it began with, and its work's result."""
+
+    before: ClusterState
+    tx: Transaction
+    result: T
+
+
 class _Rehearsed(ClusterError):
     """Ends a transaction that has passed all guards and must not be stored."""
+
+    def __init__(self, rehearsal: Rehearsal[Any]) -> None:
+        super().__init__("the transaction was only rehearsed")
+        self.rehearsal = rehearsal
 
 
 class _UnaskedPorts(ClusterError):
@@ -144,10 +155,13 @@ class GuardedStore:
         await asyncio.sleep(_NEW_VOLUME_S)
         return await self._update(work, is_rehearsal=False)
 
-    async def rehearse(self, work: Callable[[Transaction], object]) -> None:
-        """Raise what `update` would raise for `work`, and store nothing."""
-        with suppress(_Rehearsed):
+    async def rehearse[T](self, work: Callable[[Transaction], T]) -> Rehearsal[T]:
+        """Return what `update` would store for `work`, or raise what it would; store nothing."""
+        try:
             await self._update(work, is_rehearsal=True)
+        except _Rehearsed as end:
+            return end.rehearsal
+        raise AssertionError("a rehearsal was stored")
 
     def add_to(self, tx: Transaction, work: Callable[[Transaction], object]) -> None:
         """Run rehearsed work in a transaction that has changes of the leader's own, and record it.
@@ -191,7 +205,7 @@ class GuardedStore:
             for feature in before.admission:
                 feature.on_write(tx)
             if is_rehearsal:
-                raise _Rehearsed("the transaction was only rehearsed")
+                raise _Rehearsed(Rehearsal(before, tx, result))
             record(tx, before, self._author, self._action)
             return result
 

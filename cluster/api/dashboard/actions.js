@@ -1,12 +1,15 @@
 // Changes services and stacks for the user, as to scale or restart them. Each function asks first,
-// says the result, and leaves errors in the dialog.
+// says the result, and leaves errors in the dialog. Scaling and rolling back show the managers' trial.
 
 import { get, send, session } from "./api.js";
-import { change, html, toast } from "./components.js";
+import { html, toast } from "./components.js";
 import { differencesOf, revisionChanges } from "./differences.js";
 import { count, fullTime, image, userName } from "./format.js";
+import { change } from "./questions.js";
 import { refresh } from "./store.js";
 import { Changes } from "./views/changes.js";
+
+const CHANGED_MEANWHILE = "The service has changed since this question was asked. Cancel, and look at it again.";
 
 // Changes one thing about a service: the dashboard has specs without values, so it sends none back.
 async function act(service, action, body) {
@@ -14,6 +17,8 @@ async function act(service, action, body) {
   refresh("services", "tasks", "stacks");
   return answer;
 }
+
+const tryOut = (path, body, signal) => send("POST", `${path}/try`, body, undefined, signal);
 
 export function scale(service) {
   return change({
@@ -30,6 +35,7 @@ export function scale(service) {
         step: 1,
       },
     ],
+    trial: ({ replicas }, signal) => tryOut(`/stackyard/services/${service.id}/scale`, { Replicas: replicas }, signal),
     run: ({ replicas }) => act(service, "scale", { Replicas: replicas }),
     done: (_, { replicas }) => `${service.name} now wants ${count(replicas, "task")}.`,
   });
@@ -91,8 +97,10 @@ export async function rollBackService(service) {
       ${changes.length > 0 && html`<${Changes} changes=${[{ name: service.name, state: "changed", changes }]} service=${service.name} />`}
     `,
     button: "Roll back",
+    trial: (_, signal) => tryOut(`/stackyard/services/${service.id}/rollback`, undefined, signal),
     run: async () => {
       const { Spec, Version } = await get(`/services/${service.id}`);
+      if (Version.Index !== found.Version.Index) throw new Error(CHANGED_MEANWHILE);
       const query = { version: Version.Index, rollback: "previous" };
       const answer = await send("POST", `/services/${service.id}/update`, Spec, query);
       refresh("services", "tasks", "stacks");
@@ -107,6 +115,7 @@ export async function rollBackStack(name, { Number: number }) {
   const revision = await loaded(`${path}/revisions/${number}`, { present: true });
   if (!revision) return false;
   const networks = await networksById();
+  const request = { Revision: number, Author: userName(session.get()?.Name ?? "", session.get()?.Server) };
   return change({
     title: `Roll ${name} back to revision ${number}?`,
     text: html`
@@ -114,8 +123,8 @@ export async function rollBackStack(name, { Number: number }) {
       <${ChangesOfStack} revision=${revision} networks=${networks} />
     `,
     button: "Roll back",
+    trial: (_, signal) => tryOut(`${path}/rollback`, request, signal),
     run: async () => {
-      const request = { Revision: number, Author: userName(session.get()?.Name ?? "", session.get()?.Server) };
       const answer = await send("POST", `${path}/rollback`, request);
       refresh("services", "tasks", "stacks");
       return answer;

@@ -33,11 +33,11 @@ export async function getText(path, query, signal) {
   return (await request("GET", path, { query, signal })).text();
 }
 
-export async function send(method, path, body, query) {
+export async function send(method, path, body, query, signal) {
   const headers = { "X-Csrf-Token": session.get()?.CsrfToken ?? "" };
   if (body !== undefined) headers["Content-Type"] = "application/json";
   const text = body === undefined ? undefined : JSON.stringify(body);
-  const answer = await request(method, path, { query, headers, body: text });
+  const answer = await request(method, path, { query, headers, body: text, signal });
   const content = await answer.text();
   try {
     return content ? JSON.parse(content) : null;

@@ -6,7 +6,6 @@ import { makeCell } from "./cell.js";
 import {
   Failure,
   html,
-  Questions,
   Toasts,
   useCell,
   useEffect,
@@ -15,6 +14,7 @@ import {
   Waiting,
 } from "./components.js";
 import { clockTime, userName } from "./format.js";
+import { Questions } from "./questions.js";
 import { findRoute, ROUTES } from "./routes.js";
 import { leadership, shownStateTime, staleness } from "./store.js";
 import { Component, render } from "./vendor/preact.js";

@@ -22,11 +22,6 @@
 //   <Filter value onInput label />      a search field; "/" puts the cursor there
 //   <Tabs label tabs current />         tabs: [{id, title, href}]; arrow keys move
 //   <Copy text />                       a button that copies
-//   await ask({title, text, button, isDangerous, fields: [{name, label, type, value, min, max}]})
-//                                       a question; false, or the fields' values (an object)
-//   await change({title, text, button, isDangerous, fields, run: (values) => promise, done})
-//                                       ask, run, say the result; errors stay in the dialog; done is a
-//                                       text or (answer, values) => text, warnings in the answer follow
 //   toast(text, "ok" | "bad")           a message for some seconds, read out by screen readers
 //   canWrite()                          whether users may change what they see: show no button if not
 //   seesWhole()                         whether they see the whole cluster; else only a token's stacks, and
@@ -416,7 +411,7 @@ function colourOf(name) {
   return colour;
 }
 
-// ---- messages and questions ----
+// ---- messages ----
 
 const toasts = makeCell([]);
 let toastCount = 0;
@@ -438,111 +433,4 @@ export function Toasts() {
       </div>`,
     )}
   </div>`;
-}
-
-const question = makeCell(null);
-let questionCount = 0;
-
-export function ask(options) {
-  questionCount += 1;
-  return new Promise((resolve) => question.set({ ...options, id: questionCount, resolve }));
-}
-
-export async function change({ run, done, ...options }) {
-  let answer;
-  const values = await ask({
-    ...options,
-    run: async (given) => {
-      answer = await run(given);
-    },
-  });
-  if (values === false) return false;
-  const text = typeof done === "function" ? done(answer, values) : done;
-  toast([text, answer?.Warnings?.join("; ")].filter(Boolean).join(" "));
-  return true;
-}
-
-export function Questions() {
-  const asked = useCell(question);
-  return asked && html`<${Question} key=${asked.id} ...${asked} />`;
-}
-
-function Question({ title, text, button = "OK", isDangerous, fields = [], run, resolve }) {
-  const dialog = useRef();
-  const [state, setState] = useState({ isBusy: false, error: "" });
-  const isBusy = useRef(false); // as listeners see it
-  isBusy.current = state.isBusy;
-  useEffect(() => {
-    const opener = document.activeElement;
-    dialog.current.showModal();
-    // the first field, else the button; what destroys something is not the answer to a mere Enter
-    const first = dialog.current.querySelector(`input, select${isDangerous ? "" : ", [type=submit]"}`);
-    first?.focus();
-    first?.select?.();
-    // a user who goes back, or is signed out, leaves the question behind
-    const leave = () => isBusy.current || close(false);
-    addEventListener("hashchange", leave);
-    return () => {
-      removeEventListener("hashchange", leave);
-      close(false);
-      opener?.focus?.();
-    };
-  }, []);
-  const close = (answer) => {
-    if (question.get()?.resolve === resolve) question.set(null);
-    resolve(answer); // only the first answer counts
-  };
-  // browsers close a dialog at the second Escape, whatever the dashboard says
-  const onClose = () => (isBusy.current ? dialog.current.showModal() : close(false));
-  const submit = async (event) => {
-    event.preventDefault();
-    const values = Object.fromEntries(
-      fields.map(({ name, type }) => {
-        const field = event.target.elements[name];
-        if (type === "checkbox") return [name, field.checked];
-        return [name, type === "number" ? field.valueAsNumber : field.value];
-      }),
-    );
-    if (run) {
-      setState({ isBusy: true, error: "" });
-      try {
-        await run(values);
-      } catch (error) {
-        setState({ isBusy: false, error: error.message });
-        return;
-      }
-    }
-    close(values);
-  };
-  return html`<dialog
-    ref=${dialog}
-    aria-labelledby="question-title"
-    onCancel=${(event) => (event.preventDefault(), state.isBusy || close(false))}
-    onClose=${onClose}
-  >
-    <form onSubmit=${submit}>
-      <h2 id="question-title">${title}</h2>
-      ${text && html`<div class="dialog-text">${text}</div>`}
-      ${fields.map(
-        ({ name, label, type = "text", value, options, ...rest }) => html`<label
-          class=${type === "checkbox" ? "check" : "field"}
-          key=${name}
-        >
-          <span>${label}</span>
-          ${
-            options
-              ? html`<select name=${name}>${options.map((one) => html`<option value=${one} selected=${one === value}>${one}</option>`)}</select>`
-              : html`<input name=${name} type=${type} ...${type === "checkbox" ? { checked: value } : { value }} required=${type === "number"} ...${rest} />`
-          }
-        </label>`,
-      )}
-      ${state.error && html`<p class="error-text" role="alert">${state.error}</p>`}
-      <div class="dialog-actions">
-        <button type="button" disabled=${state.isBusy} onClick=${() => close(false)}>Cancel</button>
-        <button type="submit" class=${isDangerous ? "danger" : "primary"} disabled=${state.isBusy}>
-          ${state.isBusy ? "Working…" : button}
-        </button>
-      </div>
-    </form>
-  </dialog>`;
 }

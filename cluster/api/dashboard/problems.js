@@ -139,7 +139,7 @@ export function conditionOf(service, tasks, now = serverTime()) {
   return { kind: isStarting ? "busy" : kind, what: problem.Summary, problem, next: sentence(problem.Remedy), isLacking: !isStarting };
 }
 
-const sentence = (clause) => clause && `${clause[0].toUpperCase()}${clause.slice(1)}.`;
+export const sentence = (clause) => clause && `${clause[0].toUpperCase()}${clause.slice(1)}.`;
 
 function conditionOfTasks(service, tasks, now) {
   if (service.schedule?.Runs) {

@@ -35,10 +35,16 @@ class _Scale(SpecStruct, frozen=True, kw_only=True, gc=False):
 @_action("/stackyard/services/{id}/scale", audit="service scale")
 async def scale_service(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Change the number of a service's tasks."""
+    work = await scaling_work(request)
+    return _response(await api.leased_store(request).update(work))
+
+
+async def scaling_work(request: ApiRequest) -> Callable[[Transaction], Accepted]:
+    """Return the change that a request for scaling stands for."""
     replicas = (await request.decoded(decode_body, _Scale)).replicas
     if replicas is None or replicas < 0:
         raise InvalidArgument("Replicas: give the number of tasks, 0 or more")
-    return _response(await _change(api, request, lambda spec: scaled(spec, replicas)))
+    return _work(request, lambda spec: scaled(spec, replicas))
 
 
 @_action("/stackyard/services/{id}/restart", audit="service restart")
@@ -71,6 +77,12 @@ async def redeploy_service(api: RequestContext, request: ApiRequest) -> web.Stre
 async def _change(
     api: RequestContext, request: ApiRequest, change: Callable[[ServiceSpec], ServiceSpec]
 ) -> Accepted:
+    return await api.leased_store(request).update(_work(request, change))
+
+
+def _work(
+    request: ApiRequest, change: Callable[[ServiceSpec], ServiceSpec]
+) -> Callable[[Transaction], Accepted]:
     text = request.parameter("id")
 
     def work(tx: Transaction) -> Accepted:
@@ -78,7 +90,7 @@ async def _change(
         spec = change(as_shown(tx.state, service.spec))
         return update_service(tx, service.id, service.meta.version, spec)
 
-    return await api.leased_store(request).update(work)
+    return work
 
 
 def _response(accepted: Accepted, **more: object) -> web.Response:

@@ -76,6 +76,7 @@ from cluster.api.routes import (
     task_containers,
     tasks,
     tokens,
+    trials,
 )
 from cluster.api.routing import Handler, Match, Route, RouteTable
 from cluster.api.serving.dashboard_files import SESSION, DashboardFiles, is_dashboard_file
@@ -131,6 +132,7 @@ CORE_ROUTES = (
     *images.ROUTES,
     *dashboard.ROUTES,
     *service_actions.ROUTES,
+    *trials.ROUTES,
     *changes.ROUTES,
 )
 

@@ -6,7 +6,7 @@ All tests share one cluster, one stack, one browser and mostly one page.
 import base64
 import json
 import re
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from functools import partial
@@ -16,14 +16,16 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tools.lab.client_host import ClientHost
-from tools.lab.cluster import idle, lean, wait_for
+from tools.lab.cluster import Container, idle, lean, wait_for
+from tools.lab.engine import image_archive
 from tools.lab.manager_group import MANAGERS, WORKERS, ManagerGroup, healed
 from tools.support.browser import WIDE, WatchedPage, chromium, opened
 from tools.support.certificates import TestAuthority
 from tools.support.dashboard_server import dashboard_address
+from tools.workloads.real_databases import PGDATA, PSQL, postgres
 
 if TYPE_CHECKING:
-    from playwright.sync_api import Browser, Locator
+    from playwright.sync_api import Browser, Locator, Route
 
 MARKUP = "<img src=x onerror=alert(1)>"
 """A user's text that must stay text; where it does not, the browser opens a dialog."""
@@ -68,26 +70,33 @@ class View:
 
     def act(self, button: str, *, said: str, shows: Sequence[str] = (), **fields: str) -> None:
         """Click an action, fill in and confirm its question, and wait for the result."""
-        question = self._confirm(button, shows, fields)
+        question = self.ask(button, *shows, **fields)
+        question.locator("button[type=submit]").click()
         question.wait_for(state="detached")
         self.see(said)
 
     def is_refused(self, button: str, *, because: str, **fields: str) -> None:
-        """Try an action as `act` does, and read in its question why it is refused."""
-        question = self._confirm(button, (), fields)
+        """Read in the question of an action why it is refused, and that it cannot be confirmed."""
+        question = self.ask(button, **fields)
         question.get_by_role("alert").filter(has_text=because).wait_for()
+        assert question.locator("button[type=submit]").is_disabled()
+        self.cancel()
+
+    def cancel(self) -> None:
+        """Close the open question without an answer."""
+        question = self.watched.page.get_by_role("dialog")
         question.get_by_role("button", name="Cancel").click()
         question.wait_for(state="detached")
 
-    def _confirm(self, button: str, shows: Sequence[str], fields: Mapping[str, str]) -> Locator:
+    def ask(self, button: str, *shows: str, **fields: str) -> Locator:
+        """Click an action, fill in its question, and wait until that shows texts."""
         page = self.watched.page
         page.locator("main").get_by_role("button", name=button, exact=True).first.click()
         question = page.get_by_role("dialog")
-        for text in shows:
-            question.filter(has_text=text).wait_for()
         for name, value in fields.items():
             question.locator(f"[name={name}]").fill(value)
-        question.locator("button[type=submit]").click()
+        for text in shows:
+            question.filter(has_text=text).wait_for()
         return question
 
     def outcomes(self, section: str) -> dict[str, str]:
@@ -384,6 +393,164 @@ def test_a_rollback_that_would_open_a_port_is_refused_in_its_question(
     view.is_refused("Roll back to this", because="--accept 8099")
     assert shop.group.service("inner_admin")["Spec"] == closed
     shop.group.stack("rm", "inner")
+
+
+def test_a_number_cannot_be_confirmed_before_its_own_trial_is_shown(shop: Shop, view: View) -> None:
+    page = view.watched.page
+    held: list[Route] = []
+
+    def type_and_hold(number: str) -> Route:
+        count = len(held)
+        field.fill(number)
+        assert button.is_disabled()
+        assert "task" not in question.locator(".trial").inner_text()
+        wait_for("the trial", lambda: page.title() and len(held) > count)  # lets handlers run
+        return held[-1]
+
+    view.go(shop.service("shop_web"), "2 of 2")
+    question = view.ask("Scale", "The cluster starts 1 new task", replicas="3")
+    field = question.get_by_label("Number of tasks")
+    button = question.locator("button[type=submit]")
+    page.route("**/scale/try", lambda route: held.append(route))  # noqa: PLW0108 - needs a function
+    with shop.group.unchanged("shop_web"):
+        outdated = type_and_hold("5")
+        field.press("Enter")
+        type_and_hold("0").continue_()
+        view.see("It runs nowhere afterwards")
+        outdated.continue_()
+        type_and_hold("4").fulfill(status=503, json={"message": MARKUP})
+        view.see(f"could not check what would happen: {MARKUP}", "Scale anyway")
+        assert field.input_value() == "4"
+        field.fill("-1")
+        assert button.is_disabled()
+        view.cancel()
+    page.unroute("**/scale/try")
+    assert view.watched.wrong == []
+
+
+@dataclass
+class Asked:
+    """The stack `asked`, which has written all its data on `host`."""
+
+    group: ManagerGroup
+    host: int
+
+    def run(self, service: str, script: str) -> str:
+        """Run a script in the only container of a service, once that runs."""
+        [container] = self.group.wait_running(f"asked_{service}", 1)
+        return self.run_in(container, script)
+
+    def run_in(self, container: Container, script: str) -> str:
+        """Return what a script prints in a container, or "" if it fails."""
+        done = self.group.enter(container, "sh", "-c", script)
+        return "" if done.returncode else done.stdout.strip()
+
+
+@pytest.fixture(scope="module")
+def asked(shop: Shop) -> Iterator[Asked]:
+    """PostgreSQL on a path that two nodes have, and services on an anonymous and a named volume."""
+    group = shop.group
+    host = WORKERS[0]
+    group.lab.load_images(host, image_archive("guestbook"))
+    for one in WORKERS:
+        group.lab.enter(one, "mkdir", "-p", "/srv/asked")
+    services = {
+        "db": postgres(f"/srv/asked:{PGDATA}"),
+        "notes": {**lean(**QUICK), "volumes": ["/data"]},
+        "files": {**lean(**QUICK), "volumes": ["files:/data"]},
+    }
+    file = group.compose_file({"services": services, "volumes": {"files": {}}})
+    with paused(group, [one for one in (*MANAGERS, *WORKERS) if one != host]):
+        group.stack("deploy", "--stable", "0", "--resolve-image", "never", "-c", file, "asked")
+    made = Asked(group, host)
+    for service in ("notes", "files"):
+        made.run(service, "echo kept > /data/note")
+    wait_for("the record", lambda: "asked_notes" in group.stack("volume", "ls").stdout)
+    yield made
+    group.stack("rm", "--volumes", "--yes", "asked")
+    for one in WORKERS:
+        group.lab.enter(one, "rm", "-rf", "/srv/asked")
+
+
+def test_scaling_shows_its_refusal_its_warning_and_the_place_of_the_data_first(
+    shop: Shop, view: View, asked: Asked
+) -> None:
+    group = shop.group
+    table = f"{PSQL} -c 'create table items as select generate_series(1, 100)' -c 'select 1'"
+    wait_for("PostgreSQL to serve", lambda: asked.run("db", table))
+    warning = "start without what it has written to /data"
+    audited = group.api("GET", "/stackyard/audit?limit=1")
+    with group.unchanged("asked_db", "asked_notes", "asked_files"):
+        view.go(shop.service("asked_db"), "1 of 1")
+        view.is_refused("Scale", replicas="2", because="--accept /srv/asked")
+        view.go(shop.service("asked_files"), "1 of 1")
+        place = f"run on h{asked.host}, because their data is there: volume asked_files"
+        view.ask("Scale", place, replicas="2")
+        view.cancel()
+        view.go(shop.service("asked_notes"), "1 of 1")
+        view.ask("Scale", warning, replicas="2")
+        view.cancel()
+    assert group.api("GET", "/stackyard/audit?limit=1") == audited
+    assert asked.run("db", f"{PSQL} -c 'select count(*) from items'") == "100"
+
+    view.act("Scale", replicas="2", shows=[warning], said="now wants 2 tasks")
+    assert warning not in view.watched.page.locator(".toasts").inner_text()
+    group.wait_running("asked_notes", 2)
+    view.act("Scale", replicas="1", shows=["asked_notes.2 stops"], said="now wants 1 task")
+    assert view.watched.wrong == []
+
+
+def test_a_rollback_shows_the_volume_that_changes_first(shop: Shop, view: View) -> None:
+    group = shop.group
+    for volume, others in (("old", {}), ("new", {"extra": lean()})):
+        services = {"app": {**lean(**QUICK), "volumes": [f"{volume}:/data"]}, **others}
+        file = group.compose_file({"services": services, "volumes": {volume: {}}})
+        options = ("--stable", "0", "--resolve-image", "never", "--accept", "old")
+        group.stack("deploy", *options, "-c", file, "swap")
+    change = "It gets volume swap_old at /data, in place of volume swap_new."
+    [container] = group.wait_running("swap_app", 1)
+    with group.unchanged("swap_app", "swap_extra"):
+        view.go(shop.service("swap_app"), "1 of 1")
+        view.ask("Roll back", change)
+        view.cancel()
+        view.go("stacks/swap", "Revision 2")
+        view.ask("Roll back to this", change, "It is removed. swap_extra.1 stops.")
+        view.cancel()
+        group.enter(container, "touch", "/data/new")
+        trial = "/stackyard/services/swap_app/rollback/try"
+        wait_for("the report of the write", lambda: group.api("POST", trial)["Refusals"])
+        view.is_refused("Roll back to this", because="which stays in volume swap_new")
+    group.stack("rm", "--volumes", "--yes", "swap")
+
+
+def test_a_drain_names_what_stops_and_moves_and_takes_anonymous_data_along(
+    shop: Shop, view: View, asked: Asked
+) -> None:
+    group = shop.group
+    name = f"h{asked.host}"
+    [before] = group.wait_running("asked_notes", 1)
+    view.go(shop.node(asked.host), name)
+    question = view.ask("Drain", "asked_notes")
+    row = question.locator("li[data-name=asked_notes]").inner_text()
+    assert "moves with data" in row
+    assert "volume asked_notes" in row
+    for service, data in (("db", "/srv/asked"), ("files", "volume asked_files")):
+        row = question.locator(f"li[data-name=asked_{service}]").inner_text()
+        assert ("stops" in row, data in row) == (True, True)
+    view.cancel()
+    assert group.node_of(asked.host)["Spec"]["Availability"] == "active"
+
+    view.act("Drain", shows=["moves with data"], said=f"{name} is drained")
+    try:
+        view.go("", "Overview")
+        [moved] = group.wait_running("asked_notes", 1, without=[before.id])
+        assert moved.host != asked.host
+        assert asked.run_in(moved, "cat /data/note") == "kept"
+    finally:
+        view.go(shop.node(asked.host), name)
+        view.act("Activate", said=f"{name} is active")
+    assert asked.run("files", "cat /data/note") == "kept"
+    assert view.watched.wrong == []
 
 
 def test_a_cron_job_shows_its_runs_and_is_run_by_a_button(shop: Shop, view: View) -> None:

@@ -3,8 +3,9 @@
 
 import { get, send } from "../api.js";
 import { makeCell } from "../cell.js";
-import { Ago, ask, Badge, canWrite, Card, html, seesWhole, StateDot, toast, useCell, useState } from "../components.js";
+import { Ago, Badge, canWrite, Card, html, seesWhole, StateDot, toast, useCell, useState } from "../components.js";
 import { volumesWithoutBackups } from "../problems.js";
+import { ask } from "../questions.js";
 import { refresh, useLive } from "../store.js";
 
 const CLUSTER = "(cluster)"; // the name under which the cluster's own off-site backup is listed

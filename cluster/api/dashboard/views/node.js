@@ -1,8 +1,9 @@
 // One node: what is wrong with it, what its loss would do, its last day, its tasks, and what a user may do with it.
 
 import { get, send } from "../api.js";
-import { Ago, canWrite, Card, change, Empty, html, Page, seesWhole, StateDot, Table, useMemo, Waiting } from "../components.js";
+import { Ago, canWrite, Card, Empty, html, Page, seesWhole, StateDot, Table, useMemo, Waiting } from "../components.js";
 import { binaryBytes, compareNames, cores, count } from "../format.js";
+import { change } from "../questions.js";
 import { taskName } from "../shape.js";
 import { refresh, useLive } from "../store.js";
 import { NodeLoss } from "./node_loss.js";
@@ -22,7 +23,7 @@ export default function Node({ params }) {
   }
   const problems = problemsOf(node, nodes);
   const kind = node.state === "down" ? "bad" : "warn";
-  return html`<${Page} title=${node.name} over=${html`<a href="#/nodes">Nodes</a>`} aside=${canWrite() && seesWhole() && html`<${Actions} node=${node} running=${rows.filter((task) => task.isWanted).length} />`}>
+  return html`<${Page} title=${node.name} over=${html`<a href="#/nodes">Nodes</a>`} aside=${canWrite() && seesWhole() && html`<${Actions} node=${node} />`}>
     ${problems.map((text) => html`<p key=${text} class=${`notice ${kind} inside`}>${text}</p>`)}
     <${Card}><${Facts} node=${node} used=${usage?.nodes.get(node.id)} /></${Card}>
     ${seesWhole() && html`<${NodeLoss} key=${node.id} node=${node} changes=${nodes.map((one) => one.state + one.availability + one.role).join()} />`}
@@ -118,11 +119,11 @@ function MoreFacts({ node, used, labels }) {
   `;
 }
 
-function Actions({ node, running }) {
+function Actions({ node }) {
   const isActive = node.availability === "active";
   return html`
     ${isActive
-      ? html`<button type="button" onClick=${() => drain(node, running)}>Drain</button>`
+      ? html`<button type="button" onClick=${() => drain(node)}>Drain</button>`
       : html`<button type="button" class="primary" onClick=${() => activate(node)}>Activate</button>`}
     ${node.isManager
       ? html`<button type="button" onClick=${() => demote(node)}>Demote to worker</button>`
@@ -130,12 +131,13 @@ function Actions({ node, running }) {
   `;
 }
 
-const drain = (node, running) =>
+const drain = (node) =>
   change({
     title: `Drain ${node.name}?`,
-    text: `${running ? `Its ${count(running, "task")} stop here and start on other nodes.` : "It gets no tasks until it is activated."} Volumes stay: services whose data is here wait, or may start empty if it is only in anonymous volumes. 'stack node drain --move-volumes' moves them too.`,
+    text: "Its tasks stop here, and it gets none until it is activated.",
     button: "Drain",
     isDangerous: true,
+    trial: (_, signal) => get(`/stackyard/nodes/${node.id}/drain`, {}, signal),
     run: () => updateSpec(node, { Availability: "drain" }),
     done: `${node.name} is drained`,
   });

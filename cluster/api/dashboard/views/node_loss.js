@@ -7,6 +7,7 @@ import { count } from "../format.js";
 import { usePolled } from "../polled.js";
 import { useLive } from "../store.js";
 import { finishedBackups, FirstRows } from "./backups.js";
+import { withCode } from "./next_step.js";
 
 const EVERY_S = 15;
 const EFFECTS_SHOWN = 12; // of services, and of data
@@ -37,15 +38,18 @@ export function NodeLoss({ node, changes }) {
 const NoAnswer = ({ error }) => html`<p class="note">There is no answer at present: ${error.message}</p>`;
 
 const rank = ({ Severity }) => Object.keys(LOOKS).indexOf(Severity);
-const worstFirst = (effects) => effects.toSorted((one, other) => rank(one) - rank(other));
+export const worstFirst = (effects) => effects.toSorted((one, other) => rank(one) - rank(other));
 
 function Effects({ title, effects, none }) {
   return html`<section aria-label=${title}>
     <h3>${title}</h3>
-    ${effects.length
-      ? html`<${FirstRows} class="effects" most=${EFFECTS_SHOWN} rows=${effects} show=${(one) => html`<${Effect} key=${`${one.Kind} ${one.Name}`} effect=${one} />`} />`
-      : html`<p class="muted">${none}</p>`}
+    <${EffectList} effects=${effects} none=${none} />
   </section>`;
+}
+
+export function EffectList({ effects, none }) {
+  if (!effects.length) return html`<p class="muted">${none}</p>`;
+  return html`<${FirstRows} class="effects" most=${EFFECTS_SHOWN} rows=${effects} show=${(one) => html`<${Effect} key=${`${one.Kind} ${one.Name}`} effect=${one} />`} />`;
 }
 
 function Effect({ effect }) {
@@ -56,7 +60,7 @@ function Effect({ effect }) {
       <${Outcome} effect=${effect} />
     </p>
     <div>
-      <p>${effect.Text}</p>
+      <p>${withCode(effect.Text)}</p>
       ${effect.Command && html`<p><code>${effect.Command}</code> <${Copy} text=${effect.Command} /></p>`}
     </div>
   </li>`;

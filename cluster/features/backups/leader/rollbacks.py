@@ -47,7 +47,7 @@ class Caller(Protocol):
     async def update(self, work: Change) -> object:
         """Make a change."""
 
-    async def rehearse(self, work: Change) -> None:
+    async def rehearse(self, work: Change) -> object:
         """Raise what `update` would raise."""
 
     def add_to(self, tx: Transaction, work: Change) -> None:
