@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from cluster.locality.places import VolumePlaces
+from cluster.locality.storage import uses_of
 from cluster.locality.task_places import TaskPlaces
 from cluster.model.ids import NodeId
 from cluster.model.messages.node_paths import MOST_CHARACTERS, MOST_PATHS, PathsReport
@@ -110,7 +111,8 @@ class NodeNeeds:
         placement = spec.task_template.placement or Placement()
         nodes = self._fitting(placement.constraints) if paths or _device_member(spec) else []
         reason = ""
-        if nodes and not spec.is_global and is_single(spec):
+        has_one_node = is_single(spec) or any(use.is_shared for use in uses_of(service))
+        if nodes and not spec.is_global and has_one_node:
             place = self._places.place_of(self._sample_task(service))
             if bound := [node for node in nodes if node.id in place.nodes]:
                 if len(bound) < len(nodes):

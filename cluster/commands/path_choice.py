@@ -26,20 +26,10 @@ from cluster.model.volumes.volume import PathHome
 from cluster.orchestrator.slot_reconciler import new_task
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
-from stack.engine_api.host_paths import is_within, may_hold_data, normal_path
+from stack.engine_api.host_paths import is_of_system, may_hold_data, normal_path
 from stack.engine_api.wording import name_some
 
 _NAMED: Final = 3  # how many nodes a message names
-_OF_EVERY_SYSTEM: Final = (
-    "/bin", "/boot", "/lib", "/lib64", "/sbin", "/usr/bin", "/usr/lib", "/usr/libexec", "/usr/sbin",
-    "/usr/local/bin", "/usr/share/ca-certificates", "/usr/share/fonts", "/usr/share/zoneinfo",
-    "/etc/group", "/etc/hostname", "/etc/hosts", "/etc/os-release", "/etc/passwd", "/etc/pki",
-    "/etc/resolv.conf", "/etc/ssl/certs", "/var/log/journal",
-)  # fmt: skip
-"""Every host has files of its own in these, and users often mount them without ``:ro``."""
-
-_WHOLE_OF_EVERY_SYSTEM: Final = frozenset({"/etc", "/usr", "/var", "/var/lib/docker/volumes"})
-"""The same, but a directory in one of these may be a service's data."""
 
 Reports = Mapping[NodeId, PathsReport]
 
@@ -72,11 +62,7 @@ def _written_paths(spec: ServiceSpec) -> set[str]:
     mounts = () if spec.is_global else mounts_of(spec.task_template)
     sources = (one.source for one in mounts if one.type == "bind" and not one.read_only)
     paths = (normal_path(one) for one in sources if one.startswith("/") and "{{" not in one)
-    return {path for path in paths if may_hold_data(path) and not _is_of_system(path)}
-
-
-def _is_of_system(path: str) -> bool:
-    return path in _WHOLE_OF_EVERY_SYSTEM or any(is_within(path, one) for one in _OF_EVERY_SYSTEM)
+    return {path for path in paths if may_hold_data(path) and not is_of_system(path)}
 
 
 def _choose_node(tx: Transaction, service: Service, reports: Reports) -> None:

@@ -34,7 +34,7 @@ from cluster.model.tasks.task_state import TaskState
 from cluster.model.tasks.task_work import has_worked
 from cluster.model.tasks.volume_mounts import mounts_of, volumes_of
 from cluster.model.units import Timestamp
-from cluster.model.volumes.volume import VolumeHold, VolumeHome
+from cluster.model.volumes.volume import UNWRITTEN, VolumeHold, VolumeHome
 from cluster.store.state import ClusterState, carried_key
 from cluster.store.table import Table
 
@@ -156,8 +156,8 @@ class VolumePlaces:
                     refusal=f"{left.node_name} has volume {name} as it was before a recovery: wait"
                     f" until that is set aside, or choose: `stack volume use {name} NODE`"
                 )
-        having = [node for node in self._nodes_with(name) if not _has_only_given(node, name)]
-        if len(having) > 1 and self._shares(task, name):
+        having = [node for node in self._nodes_with(name) if may_have_data(node, name)]
+        if len(having) > 1 and self._shares(task, name) and not is_on_each_node(self._state, name):
             names = ", ".join(sorted(node.shown_name for node in having))
             return AllowedNodes(
                 refusal=f"volume {name} is on several nodes ({names}), each with its own data:"
@@ -330,6 +330,18 @@ def suits(spec: TaskSpec, node: Node) -> bool:
         return True
 
 
+def may_have_data(node: Node, name: str) -> bool:
+    """Whether a node has a volume that is neither empty nor only the files of a project."""
+    volumes = (one for one in node.volumes or () if one.name == name)
+    return any(one.content not in UNWRITTEN and not one.is_empty for one in volumes)
+
+
+def is_on_each_node(state: ClusterState, name: str) -> bool:
+    """Whether a global service mounts a volume, so that each node is meant to have its own."""
+    of_all = (one.spec.task_template for one in state.services if one.spec.is_global)
+    return any(mount.source == name for template in of_all for mount in mounts_of(template))
+
+
 @lru_cache(maxsize=2)
 def _nodes_by_volume(nodes: Table[Node]) -> Mapping[str, list[Node]]:
     found: defaultdict[str, list[Node]] = defaultdict(list)
@@ -351,10 +363,6 @@ def _waiting_for_report(name: str, node: Node) -> AllowedNodes:
 def _lacks(node: Node, name: str) -> bool:
     """Whether a node has reported its volumes, and this one is not among them."""
     return node.volumes is not None and all(volume.name != name for volume in node.volumes)
-
-
-def _has_only_given(node: Node, name: str) -> bool:
-    return any(one.name == name and one.content == "given" for one in node.volumes or ())
 
 
 def _removed(name: str, node: str) -> str:

@@ -72,7 +72,7 @@ def is_renewable(state: ClusterState, name: str) -> bool:
     if content != "given" or any(one.failover_after_s for one in policies_for(state, name)):
         return False
     services = storage_map(state).group_of(Storage("volume", name)).services
-    return any(_brings_files(service, name) for service in services)
+    return any(brings_files(service, name) for service in services)
 
 
 def is_dispensable(state: ClusterState, name: str) -> bool:
@@ -125,6 +125,13 @@ def policies_for(state: ClusterState, name: str) -> Iterator[BackupPolicy]:
             policy = policy_of(use.mount)
             if policy.is_wanted:
                 yield policy
+
+
+def brings_files(service: Service, name: str) -> bool:
+    """Whether a service delivers files of its project to a volume."""
+    containers = (extensions_of(run.spec.task_template).container for run in runs_of(service.spec))
+    fills = (fill for container in containers for fill in container.volume_fills)
+    return any(fill.volume == name and fill.archive for fill in fills)
 
 
 def renewal_of(
@@ -232,12 +239,6 @@ def _content(state: ClusterState, name: str, home: VolumeHome) -> str:
     node = state.node(home.node_id)
     reported = node.volumes or () if node is not None and not node.is_unreported else ()
     return next((one.content for one in reported if one.name == name), home.content)
-
-
-def _brings_files(service: Service, name: str) -> bool:
-    containers = (extensions_of(run.spec.task_template).container for run in runs_of(service.spec))
-    fills = (fill for container in containers for fill in container.volume_fills)
-    return any(fill.volume == name and fill.archive for fill in fills)
 
 
 def _is_away(node: Node | None) -> bool:

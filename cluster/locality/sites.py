@@ -136,7 +136,7 @@ def _is_on_one_node(service: Service) -> bool:
     if service.spec.has_one_replica:
         return True
     shared = (use for use in uses_of(service) if use.is_binding and not use.is_of_slot)
-    return any(use.storage.kind == "volume" for use in shared)
+    return any(use.storage.kind == "volume" or use.is_written for use in shared)
 
 
 def _by_member(groups: Iterable[Sequence[ServiceId]]) -> Related:

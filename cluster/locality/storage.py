@@ -5,16 +5,15 @@ the doctor. The answer follows from the services' specs; `task_places` adds wher
 
 | kind | mount | it keeps on one node |
 |---|---|---|
-| volume | a named local volume | a single task, the task of its slot, or all tasks if `shared` |
-| volume | that of a path of the project | all tasks, unless they have had one on each node |
+| volume | a named local volume, also that of a project's path | all tasks, or those of a slot |
 | volume | an anonymous volume to which a container has written | the task of its slot |
-| path | a bind mount that a single task of the stack may write | all single tasks that mount it |
+| path | a bind mount that a task of the stack may write | all tasks that mount it, or a slot's |
 | path | a bind mount in the service's label of held paths | all its tasks, also if they only read |
 | temporary | a tmpfs or scratch volume of several services | their single tasks, on any node |
 
-Global services need no storage, and neither do several replicas with one volume name or path: each
-node has its own, as in Docker Swarm. What is on a network file system is on no node. Tasks that
-storage joins, also through others, form a group.
+Global services need no storage, and neither do replicas that are spread (`replicas`): each node has
+its own. What is on a network file system is on no node. Tasks that storage joins, also through
+others, form a group.
 """
 
 import functools
@@ -38,7 +37,6 @@ from cluster.model.tasks.task_state import TaskState
 from cluster.model.tasks.volume_mounts import (
     all_mounts,
     has_own_data,
-    is_of_path,
     is_shared,
     is_single,
     is_temporary,
@@ -51,6 +49,8 @@ from cluster.store.state import ClusterState
 from cluster.store.table import Table
 from stack.engine_api.host_paths import (
     held_paths_in,
+    is_of_system,
+    is_settings_file,
     is_within,
     may_hold_data,
     normal_path,
@@ -88,6 +88,7 @@ class Use(NamedTuple):
     is_of_slot: bool
     is_of_step: bool = False  # only a `pre_start` step has the mount
     is_held: bool = False  # a path that the service's label says to be on one node
+    is_common: bool = False  # all replicas should see the same files
     is_shared: bool = False  # several tasks may write to it at once
     is_anonymous: bool = False  # no spec has the mount
 
@@ -115,7 +116,7 @@ def uses_of(service: Service, slot: int = 1, spec: TaskSpec | None = None) -> It
     labels = service.spec.labels
     own = mounts_of(spec)
     has_one_task = is_single(service.spec)
-    shares_paths = service.shares_paths and not has_one_task
+    are_together = service.shares_storage and not has_one_task
     for number, mount in enumerate(all_mounts(spec) if service.follows_storage else own):
         kind = _kind_of(mount)
         if kind is None:
@@ -134,8 +135,9 @@ def uses_of(service: Service, slot: int = 1, spec: TaskSpec | None = None) -> It
         if storage is None or is_on_all_nodes:
             continue
         is_held = kind == "path" and storage.name in held_paths_in(labels)
-        is_common = is_shared(mount) or (shares_paths and is_of_path(mount))
-        binds = has_one_task or found.is_of_slot or is_common or is_held
+        is_common = not found.is_of_slot and _is_common(storage)
+        has_writers = is_shared(mount) or (are_together and is_common)
+        binds = has_one_task or found.is_of_slot or has_writers or is_held
         yield Use(
             storage,
             mount,
@@ -143,7 +145,8 @@ def uses_of(service: Service, slot: int = 1, spec: TaskSpec | None = None) -> It
             is_of_slot=found.is_of_slot,
             is_of_step=number >= len(own),
             is_held=is_held,
-            is_shared=is_common,
+            is_common=is_common,
+            is_shared=has_writers,
         )
     for mount in anonymous_mounts(service, slot, spec):
         storage = Storage("volume", mount.source)
@@ -239,6 +242,11 @@ class StorageMap:
     def needs_of(self, service: Service) -> frozenset[Storage]:
         """Return the storage that any slot of a service needs."""
         return frozenset().union(*(self.needs_of_slot(service, n) for n in self.slots_of(service)))
+
+    def common_to(self, service: Service) -> frozenset[Storage]:
+        """Return the storage that keeps all replicas of a service on one node, or should do so."""
+        uses = (use._replace(is_binding=True) for use in uses_of(service) if use.is_common)
+        return self._needs(uses)
 
     def needs_of_task(self, task: Task, service: Service | None) -> frozenset[Storage]:
         """Return the storage that must be on the node of a task; none if its service is gone."""
@@ -368,6 +376,16 @@ def _storage(kind: Kind, name: str, labels: Mapping[str, str]) -> Storage | None
         return Storage(kind, name)
     path = normal_path(name)
     return Storage(kind, path, stack_of(labels)) if may_hold_data(path) else None
+
+
+def _is_common(storage: Storage) -> bool:
+    """Whether storage may hold what one replica writes and another reads.
+
+    Replicas are there to use several nodes, so a forgotten ``:ro`` must not keep them on one.
+    """
+    if storage.kind == "path":
+        return not is_of_system(storage.name) and not is_settings_file(storage.name)
+    return storage.kind == "volume"
 
 
 def _parents(path: Storage) -> Iterator[tuple[str, str]]:

@@ -52,6 +52,7 @@ class TaskPlaces:
         self._state = state
         self._now = now
         self._placed: defaultdict[_Key, set[NodeId]] = defaultdict(set)
+        self._of_replicas: dict[tuple[ServiceId, Storage], NodeId] = {}  # that were just placed
         self._data: dict[frozenset[Storage], list[Node]] = {}  # by group
         self._users: dict[frozenset[Storage], dict[_Key, dict[NodeId, set[ServiceId]]]] = {}
         self._suited: dict[frozenset[Storage], list[Node]] = {}  # by group
@@ -86,6 +87,7 @@ class TaskPlaces:
         self.volumes.note(task)
         for storage in self.needs_of(task):
             if not (storage.kind == "path" and is_on_network(self._state, task.node_id, storage)):
+                self._of_replicas[task.service_id, storage] = task.node_id
                 for key in (storage, self.storages.group_of(storage).storage):
                     self._placed[key].add(task.node_id)
 
@@ -96,7 +98,7 @@ class TaskPlaces:
         own = common_place(
             (
                 self.volumes.place_of(task, without=renewal.volumes),
-                *(place_of_path(self._state, one, task, self._now) for one in paths),
+                *(self._place_of_path(one, task) for one in paths),
                 renewal.place,
             ),
             "move them to one node with `stack volume move`, or copy the path and name its node"
@@ -115,7 +117,7 @@ class TaskPlaces:
     def is_misplaced(self, task: Task) -> bool:
         """Whether a task runs on another node than the recorded one of its data.
 
-        That happens when a service with several replicas is scaled back to one. Such a task is also
+        That happens when spread replicas are gathered, or scaled back to one. Such a task is also
         misplaced if the recorded node is in doubt after a restore of the cluster. So is a task that
         must follow another service, with which it shares only temporary storage.
         """
@@ -147,6 +149,14 @@ class TaskPlaces:
         nodes = {home.node_id for home in homes_of_path(self._state, storage)}
         nodes = nodes or self._first_nodes_of(storage)
         return frozenset(one for one in nodes if not is_on_network(self._state, one, storage))
+
+    def _place_of_path(self, path: Storage, task: Task) -> AllowedNodes:
+        """Return the place of a path; without a record, that of a replica which was just placed."""
+        place = place_of_path(self._state, path, task, self._now)
+        node_id = self._of_replicas.get((task.service_id, path))
+        if node_id is None or len(place.nodes) == 1 or place.refusal:
+            return place
+        return AllowedNodes(nodes=frozenset({node_id}), reason=f"another replica uses {path}")
 
     def _must_follow(self, task: Task, group: StorageGroup) -> bool:
         """Whether a group without data cannot stay on the node of a task, but can use another."""

@@ -77,6 +77,13 @@ def twins_in_failover(state: ClusterState, service: Service, *, only_members: bo
     return sorted(names)
 
 
+def are_replicas_members(state: ClusterState, service: Service) -> bool:
+    """Whether the replicas of a service call each other to replicate their data."""
+    own = _Profile(service, needs_in(state, stack_of(service.spec.labels)).calls)
+    call = own.calls.get(own.name)
+    return call is not None and (len(call.slots) > 1 or bool(own.speaking_settings))
+
+
 def groups_of_twins(services: Iterable[Service], needs: StackNeeds) -> Iterator[list[Service]]:
     """Yield each group of at least two twins among some services of a stack."""
     profiles = {service.spec.name: _Profile(service, needs.calls) for service in services}

@@ -8,7 +8,7 @@ import msgspec
 from cluster.model.services.container import ContainerSpec, Mount
 from cluster.model.services.service import ServiceSpec
 from cluster.model.services.timetable import schedule_of
-from cluster.model.tasks.volume_mounts import is_shared, mounts_of
+from cluster.model.tasks.volume_mounts import is_shared, limit_per_node, mounts_of
 from cluster.model.volumes.volume import is_own
 from cluster.rules.containers import CONTAINER
 from cluster.rules.problem import Problem, shown
@@ -78,16 +78,11 @@ def _why_not_shareable(spec: ServiceSpec, mount: Mount) -> str:
             f"service {spec.name} is global, and a shared volume is on one node: run it with"
             " replicas, or give it a volume that is not shared"
         )
-    placement = spec.task_template.placement
-    tasks = 1 if spec.is_job else spec.replicas
-    text = f"all {tasks} tasks of service {spec.name} run on the node of this volume, but"
-    if placement is not None and 0 < placement.max_replicas < tasks:
-        return f"{text} max_replicas_per_node allows {placement.max_replicas}: remove that limit"
-    if spec.endpoint_spec is None or tasks <= 1:
-        return ""
-    for port in spec.endpoint_spec.ports:
-        if port.publish_mode == "host" and port.published_port:
-            return f"{text} only one can have port {port.published_port}: remove its mode host"
+    if limit := limit_per_node(spec):
+        return (
+            f"all tasks of service {spec.name} run on the node of this volume, which {limit} does"
+            " not allow: remove that setting"
+        )
     return ""
 
 
@@ -128,8 +123,6 @@ def _why_no_backups(spec: ServiceSpec, mount: Mount) -> str:
     assert mount.volume_options is not None
     labels = mount.volume_options.labels or {}
     driver = mount.volume_options.driver_config
-    tasks = spec.total_completions if spec.is_job else spec.replicas
-    is_on_each_node = spec.is_global or (tasks > 1 and ".Task.Slot" not in mount.source)
     if not mount.source or ".Node." in mount.source or ".Task.ID" in mount.source:
         return "only a volume with a fixed name gets backups: give it one"
     if ".Task.Slot" in mount.source and (spec.is_job or schedule_of(spec.labels)):
@@ -138,8 +131,6 @@ def _why_no_backups(spec: ServiceSpec, mount: Mount) -> str:
         return "a scratch volume has no data to keep: leave out scratch or backups"
     if driver is not None and not is_own(driver.name, driver.options):
         return "the volume has its own driver or device: back up the underlying storage"
-    if is_on_each_node and not is_shared(mount):
-        text = f"service {spec.name} has a volume of this name on each of its nodes: run one task,"
-        text += "" if spec.is_global else " keep all tasks on one node with shared: true,"
-        return text + " or give each a volume of its own, with {{.Task.Slot}} in the name"
+    if spec.is_global:
+        return f"service {spec.name} is global, and has a volume of this name on each node"
     return ""

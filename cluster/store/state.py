@@ -275,7 +275,7 @@ class ClusterState(ObjectStruct, frozen=True, kw_only=True, gc=False, eq=False):
             spec_version=task.spec_version,
             registry_auth=task.one_off.auth,
             follows_storage=True,
-            shares_paths=task.one_off.shares_paths,
+            shares_storage=task.one_off.shares_storage,
             anonymous_targets={task.slot: task.anonymous_targets} if task.anonymous_targets else {},
         )
 

@@ -50,7 +50,7 @@ from cluster.model.stack import Stack, StackRevision
 from cluster.model.tasks.anonymous_volumes import with_anonymous
 from cluster.model.tasks.host_names import with_migrated_names
 from cluster.model.tasks.task import Task
-from cluster.model.tasks.volume_mounts import all_mounts, may_share_paths
+from cluster.model.tasks.volume_mounts import all_mounts, may_share_storage
 from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp
 from cluster.store.added_members import additions_in
@@ -164,7 +164,7 @@ class Transaction:
         return replace(
             with_migrated_names(service),
             follows_storage=bool(all_mounts(service.spec.task_template)),
-            shares_paths=may_share_paths(service.spec, self.state.service(service.id)),
+            shares_storage=may_share_storage(service.spec, self.state.service(service.id)),
         )
 
     def _stored(self, item: StoredObject) -> Any:

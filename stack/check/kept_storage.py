@@ -1,4 +1,4 @@
-"""Finds, for ``stack check``, storage that pins services to a node or that tasks do not share.
+"""Finds, for ``stack check``, storage that pins services to a node.
 
 It applies the managers' own rules, `cluster.locality.storage`, to the requests that
 `stack.translate` makes. `storage_rules` describes the rules for users.
@@ -22,15 +22,15 @@ from cluster.model.nodes.constraint import node_fits, parse
 from cluster.model.nodes.node import Node, NodeDescription, NodeSpec, NodeStatus
 from cluster.model.services.service import Service, ServiceSpec, task_extensions
 from cluster.model.tasks.hooks import extensions_of
+from cluster.model.tasks.volume_mounts import limit_per_node
 from cluster.rules.extensions import decode_extensions
-from stack.check.project import Project, Section, ServicePart
+from stack.check.project import Project, ServicePart
 from stack.check.rule import Finding
 from stack.check.storage_rules import (
     STORAGE_APART,
     STORAGE_GROUP,
     STORAGE_STAYS,
     VOLUME_MOVES,
-    VOLUME_REPLICAS,
 )
 from stack.engine_api.backup_policy import asks_for_backups
 from stack.engine_api.host_paths import is_within
@@ -45,11 +45,11 @@ _SETUP_DIRECTORIES = ("/etc", "/docker-entrypoint-initdb.d")
 
 
 def kept_storage(project: Project, wanted: StackSpec) -> Iterator[Finding]:
-    """Yield findings on unshared volumes, on data that only one node has, and on groups."""
+    """Yield findings on data that only one node has, and on groups."""
     by_name = {f"{wanted.name}_{part.name}": part for part in project.services}
     services = [one for one in _services(wanted) if one.id in by_name]
     storages = StorageMap(services)
-    yield from _of_mounts(services, by_name, storages)
+    yield from _of_mounts(services, by_name)
     for group in storages.groups:
         if len(group.services) > 1:
             yield _of_group(group, by_name)
@@ -70,38 +70,28 @@ def suits(constraints: Iterable[str], node: Mapping[str, Any]) -> bool:
     return node_fits(constraints, described)
 
 
-def _of_mounts(
-    services: list[Service], parts: Mapping[str, ServicePart], storages: StorageMap
-) -> Iterator[Finding]:
-    """Yield at most one finding for each mount: no backup, not shared, or waiting for a node.
+def _of_mounts(services: list[Service], parts: Mapping[str, ServicePart]) -> Iterator[Finding]:
+    """Yield at most one finding for each mount: no backup, or waiting for a node.
 
     A use `is_binding` if the task must run on the one node that has the storage.
     """
     uses = [(parts[service.id], use) for service in services for use in uses_of(service)]
-    bound = {use.storage for _, use in uses if use.is_binding}
     delivered = _delivered_volumes(services)
     waited_for: set[Storage] = set()
     for part, use in uses:
         mount = part.mount_at(use.mount.target)
-        if use.is_of_step or mount is None:
+        if use.is_of_step or mount is None or not use.is_binding:
             continue
         is_only_copy = _is_only_copy(use)
         # The file has a bind mount where the request has a volume.
         is_of_project = mount.text("type") == "bind" and use.storage.kind != "path"
         is_data = not is_of_project or _is_data(use, has_files=use.storage.name in delivered)
-        can_lose_data = use.is_binding and is_only_copy and use.is_written and is_data
+        can_lose_data = is_only_copy and use.is_written and is_data
         if can_lose_data and part.is_database:
             text = f"the database {part.name} has no backup, and is lost with its node"
             yield VOLUME_MOVES.finding(mount.place, text)
         elif is_of_project:
             continue  # `project_paths` has a note about it
-        elif not use.is_binding:
-            is_bound_temporary = use.storage.kind == "temporary" and use.storage in bound
-            is_meant_to_be_shared = is_bound_temporary or bool(
-                storages.group_of(use.storage).services
-            )
-            if use.storage.kind == "volume" or (is_meant_to_be_shared and not part.is_global):
-                yield _not_shared(part, mount, use)
         elif is_only_copy and not part.is_pinned and use.storage not in waited_for:
             waited_for.add(use.storage)
             text = f"{part.name} waits while the node with the data in {mount.text('source')}"
@@ -161,7 +151,8 @@ def _services(wanted: StackSpec) -> Iterator[Service]:
             continue
         spec = replace(spec, task_template=replace(spec.task_template, extensions=steps))
         name = ServiceId(spec.name)
-        yield Service(id=name, meta=Meta(), spec=spec, spec_version=1, follows_storage=True)
+        service = Service(id=name, meta=Meta(), spec=spec, spec_version=1)
+        yield replace(service, follows_storage=True, shares_storage=not limit_per_node(spec))
 
 
 def _delivered_volumes(services: Iterable[Service]) -> set[str]:
@@ -176,17 +167,6 @@ def _is_data(use: Use, *, has_files: bool) -> bool:
     if any(is_within(target, one) for one in _DATA_DIRECTORIES):
         return True
     return not has_files and not any(is_within(target, one) for one in _SETUP_DIRECTORIES)
-
-
-def _not_shared(service: ServicePart, mount: Section, use: Use) -> Finding:
-    """Say that the tasks of a service each get the storage of their node."""
-    text = f"{service.tasks} of {service.name} do not share {mount.text('source')}"
-    instead = ""
-    if service.is_global:
-        instead = "use a network file system (driver_opts with type nfs)"
-    elif use.storage.kind != "volume":
-        instead = "run one replica, or use a plain named volume with x-stack: {shared: true}"
-    return VOLUME_REPLICAS.finding(mount.place, f"{text}: each node has its own", instead)
 
 
 def _of_group(group: StorageGroup, parts: Mapping[str, ServicePart]) -> Finding:

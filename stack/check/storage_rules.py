@@ -137,14 +137,6 @@ def program_of(service: ServicePart) -> Program:
     )
 
 
-VOLUME_REPLICAS = Rule(
-    "volume-replicas",
-    Severity.WARNING,
-    "Local volume with several tasks",
-    "Each node creates its own volume with the local driver; they share nothing.",
-    "keep all tasks on one node with x-stack: {shared: true} on the volume, use a network file "
-    "system (driver_opts with type nfs), or give each task its own: name: 'data-{{.Task.Slot}}'",
-)
 VOLUME_MOVES = Rule(
     "volume-moves",
     Severity.NOTE,
@@ -178,7 +170,7 @@ STORAGE_STAYS = Rule(
     'see "Why an application stays on one node" in docs/reference/volumes.md',
 )
 # `kept_storage` applies these.
-RULES += (VOLUME_REPLICAS, VOLUME_MOVES, STORAGE_GROUP, STORAGE_APART, STORAGE_STAYS)
+RULES += (VOLUME_MOVES, STORAGE_GROUP, STORAGE_APART, STORAGE_STAYS)
 
 
 @RULES.add(

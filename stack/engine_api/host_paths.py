@@ -1,6 +1,6 @@
 """Decides which bind mounts hold data; the client and the managers share these rules.
 
-A writable bind mount keeps a single task on its node. That does not apply to the host's own files,
+A writable bind mount keeps a service on its node. That does not apply to the host's own files,
 such as the engine's socket, or to paths that a service declares to be the same on all nodes.
 """
 
@@ -51,6 +51,20 @@ _FILLED_BY_THE_HOST: Final = frozenset(
 )
 """These as a whole are no service's data, although a directory in them may be."""
 
+_OF_EVERY_SYSTEM: Final = (
+    "/bin", "/boot", "/lib", "/lib64", "/sbin", "/usr/bin", "/usr/lib", "/usr/libexec", "/usr/sbin",
+    "/usr/local/bin", "/usr/share/ca-certificates", "/usr/share/fonts", "/usr/share/zoneinfo",
+    "/etc/group", "/etc/hostname", "/etc/hosts", "/etc/os-release", "/etc/passwd", "/etc/pki",
+    "/etc/resolv.conf", "/etc/ssl/certs", "/var/log/journal",
+)  # fmt: skip
+"""Every host has files of its own in these, and users often mount them without ``:ro``."""
+
+_WHOLE_OF_EVERY_SYSTEM: Final = frozenset({"/etc", "/usr", "/var", "/var/lib/docker/volumes"})
+"""The same, but a directory in one of these may be a service's data."""
+
+_SETTINGS: Final = (".cfg", ".cnf", ".conf", ".env", ".ini", ".sh", ".toml", ".yaml", ".yml")
+"""The endings of files that a host's owner writes, even if their mount lacks ``:ro``."""
+
 
 def normal_path(path: str) -> str:
     """Return an absolute path in the one spelling in which paths are compared."""
@@ -71,6 +85,16 @@ def may_hold_data(path: str) -> bool:
     """Whether a normal path can hold a service's data, as opposed to the host's own files."""
     is_of_host = path in _FILLED_BY_THE_HOST or any(is_within(path, one) for one in _OF_THE_HOST)
     return not is_of_host and not path.endswith(".sock")
+
+
+def is_of_system(path: str) -> bool:
+    """Whether every host has files of its own at a normal path."""
+    return path in _WHOLE_OF_EVERY_SYSTEM or any(is_within(path, one) for one in _OF_EVERY_SYSTEM)
+
+
+def is_settings_file(path: str) -> bool:
+    """Whether a path is named like a file that no container writes."""
+    return path.endswith(_SETTINGS)
 
 
 def same_paths_in(labels: Mapping[str, str] | None) -> frozenset[str]:

@@ -14,6 +14,7 @@ LossKind = Literal[
     "empty",  # a service starts on a new volume in place of one that should exist
     "incomplete",  # a database goes on with the data of an interrupted first start
     "writer",  # data gets a second writer
+    "replica",  # a database runs twice on its files
     "backup",  # backups or a failover end
     "domain",
     "password",
@@ -21,7 +22,9 @@ LossKind = Literal[
     "setting",  # a variable, or a file of the project, is not what the stack should get
 ]
 
-OF_DATA: Final[frozenset[LossKind]] = frozenset({"data", "empty", "incomplete", "writer", "backup"})
+OF_DATA: Final[frozenset[LossKind]] = frozenset(
+    {"data", "empty", "incomplete", "writer", "replica", "backup"}
+)
 """The kinds that ``--no-protect-data`` accepts."""
 
 OPENING: Final[frozenset[LossKind]] = frozenset({"password", "port"})

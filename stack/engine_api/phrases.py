@@ -89,9 +89,6 @@ OUT_OF_MEMORY: Final = Phrase("out of memory")
 IS_DAMAGED: Final = Phrase("is damaged")
 """A node refuses to restore a backup that differs from its checksums."""
 
-NOT_SHARED: Final = Phrase("do not share")
-"""In the managers' warning about replicas that each have a volume of their own."""
-
 LOCAL_NETWORK: Final = Phrase("already exists as a local network")
 """In the refusal of a network whose name is taken on one engine."""
 

@@ -10,7 +10,7 @@ import msgspec
 
 from stack.compose.types import Compose, Service, Volume
 from stack.engine_api.backup_policy import ALL_VOLUMES, DEFAULTS_LABEL, BackupPolicy, with_defaults
-from stack.engine_api.well_known import SCRATCH, SHARED
+from stack.engine_api.well_known import SCRATCH
 from stack.translate.object_names import full_name
 
 
@@ -68,7 +68,6 @@ def _obstacle(service: Service, volume: Volume) -> str:
     deploy = service.deploy
     is_of_slot = ".Task.Slot" in volume.name
     is_job = deploy.mode.endswith("-job") or bool(service.schedule)
-    has_several = (deploy.replicas or 1) > 1 and not is_of_slot and volume.role != SHARED
     if volume.external:
         return "it is external: give it `backups` of its own"
     if volume.driver not in ("", "local") or (volume.driver_opts or {}).get("device"):
@@ -77,6 +76,4 @@ def _obstacle(service: Service, volume: Volume) -> str:
         return "it has no lasting name"
     if deploy.mode.startswith("global"):
         return f"{service.name} has one on each node"
-    if has_several:
-        return f"{service.name} has one on each of its nodes: give it `shared: true`"
     return ""

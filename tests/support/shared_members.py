@@ -12,6 +12,7 @@ SHARED_MEMBERS = {
     "Service.previous_registry_auth": _SPEC,
     "Service.previous_spec": _SPEC,
     "Service.registry_auth": _SPEC,
+    "Service.shares_storage": "both only set it, and a rollout only where no replicas are spread",
     "Service.spec": _SPEC,
     "Service.spec_version": _SPEC,
     "Service.update_status": _SPEC,

@@ -65,6 +65,7 @@ class Rollouts:
             "Service.previous_registry_auth",
             "Service.previous_spec",
             "Service.registry_auth",
+            "Service.shares_storage",
             "Service.spec",
             "Service.spec_version",
             "Service.update_status",

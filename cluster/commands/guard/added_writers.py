@@ -105,6 +105,17 @@ def volumes_of_other_stacks(change: ServiceChange) -> Iterator[Loss]:
             yield loss_of("writer", service, storage, text)
 
 
+def database_mounts(state: ClusterState, service: Service) -> list[Mounted]:
+    """Return the mounts in which all replicas of a database server may keep the same files.
+
+    There are none if the service gives each replica a place of its own, as that has the database.
+    """
+    places = _files_of(state, service)
+    mounts = list(filter(None, (mount_over(one.mounts, one.directory) for one in places)))
+    names = [*(one.directory for one in places), *(one.mount.source for one in mounts)]
+    return [] if any(".Task.Slot" in name for name in names) else mounts
+
+
 def _renamed(change: ServiceChange) -> Iterator[Loss]:
     """Yield where a service begins to write beside its old self, which the files no longer name."""
     staying = [one for one in change.unnamed or () if change.state.service(one.id) is not None]

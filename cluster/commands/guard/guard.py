@@ -20,7 +20,9 @@ from cluster.commands.guard.incomplete_databases import incomplete_databases
 from cluster.commands.guard.left_data import left_data
 from cluster.commands.guard.lost_domains import lost_domains, lost_passwords, removed_domains
 from cluster.commands.guard.opened_ports import opened_ports
+from cluster.commands.guard.replica_data import second_replicas, unseen_copies
 from cluster.commands.guard.service_change import ServiceChange
+from cluster.commands.storage.replica_placement import settle_replicas
 from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
 from cluster.store.state import ClusterState
@@ -28,15 +30,21 @@ from cluster.store.transaction import Transaction
 from stack.engine_api.databases import names_server
 from stack.engine_api.losses import OPENING, Loss, LossKind
 
-_OF_ROLLBACKS: Final[frozenset[LossKind]] = OPENING | {"data"}
-"""A rollback is the way out of trouble, and returns to settings that the stack has had."""
+_OF_ROLLBACKS: Final[frozenset[LossKind]] = OPENING | {"data", "replica"}
+"""A rollback is the way out of trouble, and returns to settings that the stack has had. But the
+replicas of a database may have had a volume each under these settings."""
 
 
 def note_losses(tx: Transaction, change: ServiceChange) -> tuple[str, ...]:
     """Add the losses of a change that need consent to `tx`, and return its warnings.
 
     These include the texts of all losses, for a change that is made nevertheless.
+
+    Raises:
+        FailedPrecondition: replicas would not see the same files, which no consent allows.
     """
+    settle_replicas(tx, change.before, change.stack, change.names)
+    change = change._replace(state=tx.state)
     losses = list(dict.fromkeys(_losses_of(change)))
     tx.losses += (loss for loss in losses if _needs_consent(change, loss))
     warnings = [loss.text for loss in losses]
@@ -73,6 +81,8 @@ def _losses_of(change: ServiceChange) -> Iterator[Loss]:
     yield from hidden_data(change)
     yield from empty_volumes(change)
     yield from added_writers(change)
+    yield from second_replicas(change)
+    yield from unseen_copies(change)
     yield from ended_backups(change)
     yield from lost_domains(change)
     yield from lost_passwords(change)

@@ -1,13 +1,11 @@
 """Finds the written data that a changed service would no longer see, although no mount of it goes.
 
 A new mount may lie over the data, or the program may look for it under another host name. The data
-may also be in an anonymous volume that stays behind, or on a node that the replicas leave.
+may also be in an anonymous volume that stays behind.
 """
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from shlex import quote
-from typing import Final
 
 from cluster.commands.guard.former_services import FormerServices
 from cluster.commands.guard.left_data import is_for_logs
@@ -18,12 +16,10 @@ from cluster.commands.guard.mounted_data import (
     loss_of,
     mount_over,
     mounted_in,
-    nodes_with_data,
     program_of,
 )
 from cluster.commands.guard.service_change import ServiceChange
-from cluster.locality.homes import homes_of
-from cluster.locality.storage import Storage, uses_of
+from cluster.locality.storage import Storage
 from cluster.model.services.container import Mount
 from cluster.model.services.service import Service
 from cluster.model.tasks.volume_mounts import has_own_data, is_of_path, mounts_of
@@ -32,9 +28,6 @@ from stack.engine_api.anonymous_volumes import SERVICE_LABEL, TARGET_LABEL, is_a
 from stack.engine_api.host_names import is_generated
 from stack.engine_api.host_paths import is_within, normal_path
 from stack.engine_api.losses import Loss
-from stack.engine_api.wording import name_some
-
-_MAX_NAMED: Final = 5  # nodes in a text
 
 _Targets = Mapping[str, str]
 """The normal path in the container of each written anonymous volume of a service, by its name."""
@@ -57,7 +50,6 @@ def hidden_data(change: ServiceChange) -> Iterator[Loss]:
             continue
         yield from _within_volumes(change.before, former, service)
         yield from _under_other_host_name(change.before, former, service, own)
-        yield from _on_other_nodes(change.state, former, service)
 
 
 def _written_anonymous(state: ClusterState) -> Mapping[str, _Targets]:
@@ -141,40 +133,6 @@ def _under_other_host_name(
             f" do not find their data in {data[0]}. To keep the name, leave `hostname` as it was"
         )
         yield loss_of("data", old, data[0], text)
-
-
-def _on_other_nodes(state: ClusterState, old: Service, new: Service) -> Iterator[Loss]:
-    """Yield the paths of the project whose files on some nodes the replicas no longer see.
-
-    Each node may have had its own volume for such a path, until all replicas are kept on one.
-    """
-    if not new.spec.replicas_when_started:
-        return
-    had = {one.storage for one in mounted_in(old)}
-    for storage in sorted((_bound_paths(new) & had) - _bound_paths(old)):
-        name = storage.name
-        home = homes_of(state).get(name)
-        having = [node.shown_name for node in nodes_with_data(state, name)]
-        others = sorted(one for one in having if home is None or one != home.node_name)
-        if len(having) > 1 or (home is not None and others):
-            where = home.node_name if home is not None else "one node"
-            text = (
-                f"all tasks of service {new.spec.name} now use volume {name} on {where}, and no"
-                " longer see the files in the volumes of that name on"
-                f" {name_some(others, _MAX_NAMED)}. To keep using them, copy them over first:"
-                f" `docker volume inspect {quote(name)}` there shows where they are"
-            )
-            yield loss_of("data", new, storage, text)
-
-
-def _bound_paths(service: Service) -> set[Storage]:
-    """Return the volumes that stand for paths of the project, and keep the tasks on one node.
-
-    A stopped service counts with the replicas that it had before.
-    """
-    is_on_one_node = service.shares_paths or service.spec.replicas_when_started <= 1
-    uses = (use for use in uses_of(service) if use.is_binding and is_of_path(use.mount))
-    return {use.storage for use in uses if is_on_one_node or use.is_shared}
 
 
 def _named_mounts(service: Service | None) -> Sequence[Mount]:

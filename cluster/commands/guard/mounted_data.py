@@ -21,15 +21,12 @@ from cluster.model.tasks.volume_mounts import is_temporary, lasting_name, mounts
 from cluster.model.volumes.volume import UNWRITTEN, NodeVolume
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import VolumeFill
-from stack.engine_api.host_paths import is_within, may_hold_data, normal_path
+from stack.engine_api.host_paths import is_settings_file, is_within, may_hold_data, normal_path
 from stack.engine_api.losses import Loss, LossKind, names_in_files
 from stack.engine_api.project_files import shown_path
 
 _MAX_SLOTS: Final = 32
 """So many replicas of a service are compared; the others have the same mounts."""
-
-_SETTINGS: Final = (".cfg", ".cnf", ".conf", ".env", ".ini", ".sh", ".toml", ".yaml", ".yml")
-"""The endings of files that a host's owner writes, even if their mount lacks ``:ro``."""
 
 
 class Location(NamedTuple):
@@ -52,7 +49,7 @@ class Mounted(NamedTuple):
         if self.mount.read_only or is_temporary(self.mount):
             return False
         name = self.storage.name
-        return self.storage.kind != "path" or (may_hold_data(name) and not name.endswith(_SETTINGS))
+        return self.storage.kind != "path" or (may_hold_data(name) and not is_settings_file(name))
 
     @property
     def location(self) -> Location:

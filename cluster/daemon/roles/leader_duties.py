@@ -18,6 +18,7 @@ from cluster.orchestrator.jobs import Jobs
 from cluster.orchestrator.replicated_services import ReplicatedServices
 from cluster.orchestrator.task_reaper import TaskReaper
 from cluster.orchestrator.unhealthy_tasks import UnhealthyTasks
+from cluster.orchestrator.unspread_replicas import UnspreadReplicas
 from cluster.replication.replicated_store import ReplicatedStore
 from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup
@@ -52,6 +53,7 @@ async def run_duties(store: ReplicatedStore, duties: Callable[[], Sequence[Duty]
 def all_reconcilers(features: Sequence[Feature] = ()) -> tuple[Reconciler, ...]:
     """Return new reconcilers in the order of the work: create tasks, assign them, clean up."""
     return (
+        UnspreadReplicas(),
         ReplicatedServices(),
         GlobalServices(),
         Jobs(),

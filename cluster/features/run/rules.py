@@ -110,7 +110,7 @@ def create_run(tx: Transaction, wanted: Deployment, new_id: NewId, options: RunO
         is_detached=options.is_detached,
         ends_with_stack=has_services(tx.state, stack),
         is_sole_writer=is_server and (origin is None or _writes_alone(origin)),
-        shares_paths=origin is not None and origin.shares_paths,
+        shares_storage=origin is not None and origin.shares_storage,
         has_service=origin is not None,
         name=options.name,
         stands_in_for=stands_in_for,

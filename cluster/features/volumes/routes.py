@@ -33,16 +33,17 @@ from cluster.errors import (
     Unavailable,
 )
 from cluster.features.volumes.asides import about_present_data
+from cluster.features.volumes.choices import choose_path, choose_volume
 from cluster.features.volumes.convert import Sizes, paths_json, volumes_json
 from cluster.features.volumes.directory_rules import about_directories
 from cluster.features.volumes.first_fills import FirstFill
 from cluster.features.volumes.leader.control import Listing, VolumeControl
 from cluster.features.volumes.leader.replacements import NewData, Replacement
 from cluster.features.volumes.path_table import table_of
-from cluster.features.volumes.paths import forget_path, use_path
+from cluster.features.volumes.paths import forget_path
 from cluster.features.volumes.take_overs import SHOWN_PATH_LETTERS
 from cluster.locality.fronts.warnings import drain_warnings, move_warnings
-from cluster.locality.homes import forget_home, home_node, homes_of, load_target, use_volume
+from cluster.locality.homes import forget_home, home_node, homes_of, load_target
 from cluster.model.audit import Deed
 from cluster.model.nodes.node import Node
 from cluster.model.spec_struct import Labels
@@ -137,7 +138,7 @@ async def choose_node(api: RequestContext, request: ApiRequest) -> web.StreamRes
 
     def work(tx: Transaction) -> Node:
         node = find_node(tx.state, node_text)
-        use_volume(tx, name, node)
+        choose_volume(tx, name, node)
         return node
 
     node = await api.store.update(work)
@@ -153,7 +154,7 @@ async def choose_node_of_path(api: RequestContext, request: ApiRequest) -> web.S
 
     def work(tx: Transaction) -> dict[str, Any]:
         node = find_node(tx.state, request.query.get("node", ""))
-        paths = use_path(tx, path, node, stack)
+        paths = choose_path(tx, path, node, stack)
         record_volume(tx, api.author, api.action, path, deed="updated", node=node)
         return {"NodeID": node.id, "Paths": paths}
 

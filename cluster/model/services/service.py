@@ -307,7 +307,8 @@ class Service(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="service", 
     `job_iteration` and `job_began_at` the commands; the credentials the writer of the
     spec they belong to; `endpoint` the commands for ports, the allocator for addresses; `timetable`
     the commands and the reconciler of schedules, which also counts the iterations of such a
-    service; `follows_storage` and `shares_paths` the transaction that stores a spec;
+    service; `follows_storage` the transaction that stores a spec; `shares_storage` that transaction
+    and `cluster.locality.replicas`;
     `anonymous_targets` that transaction and `cluster.locality.anonymous`; `nodes_with_paths` a
     deployment; `host_names` that transaction and `cluster.locality.host_names`; `failing_routes`
     the reverse proxy.
@@ -326,7 +327,8 @@ class Service(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="service", 
     endpoint: ServiceEndpoint = ServiceEndpoint()
     timetable: Timetable | None = None  # while the cluster follows its schedule
     follows_storage: bool = False  # False for a spec of a release that knew only named volumes
-    shares_paths: bool = False  # its replicas use one volume for each path of the project
+    # Its replicas use one copy of each volume and path; see `cluster.locality.replicas`.
+    shares_storage: bool = msgspec.field(default=False, name="shares_paths")
     anonymous_targets: Mapping[int, tuple[str, ...]] = {}  # of the volumes with data, by slot
     nodes_with_paths: tuple[NodeId, ...] = ()  # that had its absolute paths, if not all nodes did
     host_names: Mapping[str, str] = {}  # that replicas have inherited, by `Task.place`

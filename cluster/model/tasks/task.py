@@ -5,6 +5,7 @@ A task is never restarted: the orchestrator replaces it. `task_state` has the tr
 
 from typing import Final
 
+import msgspec
 from msgspec.structs import replace
 
 from cluster.model.ids import NodeId, ServiceId, TaskId
@@ -116,7 +117,7 @@ class OneOff(ObjectStruct, frozen=True, kw_only=True, gc=False):
     is_detached: bool = False
     ends_with_stack: bool = False  # its stack had services when it was created
     is_sole_writer: bool = False  # it runs the server of a service whose data takes one writer
-    shares_paths: bool = False  # copied from that service
+    shares_storage: bool = msgspec.field(default=False, name="shares_paths")  # of that service
     has_service: bool = False  # that service was deployed when the task was created
     name: str = ""  # of the task and its container, if the user has chosen one
     stands_in_for: ServiceId = ServiceId("")  # the stopped service whose published ports it serves

@@ -28,7 +28,6 @@ class MountedVolume(NamedTuple):
 
     name: str
     is_of_slot: bool
-    is_shared: bool = False  # by all tasks, on one node
 
 
 def mounted_volumes(
@@ -44,7 +43,7 @@ def mounted_volumes(
             mount.source, slot=slot, service_id=service_id, service_name=service_name, labels=labels
         )
         if found is not None:
-            yield found._replace(is_shared=is_shared(mount))
+            yield found
 
 
 def lasting_name(
@@ -173,6 +172,11 @@ def is_single(service: ServiceSpec) -> bool:
     return (service.total_completions if service.is_job else service.replicas) <= 1
 
 
+def has_replicas(service: ServiceSpec) -> bool:
+    """Whether a service that is not global has several tasks, at least once it is started."""
+    return not service.is_global and (service.replicas_when_started > 1 or not is_single(service))
+
+
 def mounts_of(spec: TaskSpec) -> tuple[Mount, ...]:
     """Return the mounts of a task's container."""
     return spec.container_spec.mounts if spec.container_spec is not None else ()
@@ -210,7 +214,7 @@ def is_temporary(mount: Mount) -> bool:
 
 
 def is_shared(mount: Mount) -> bool:
-    """Whether all tasks with a mount of this volume are to run on one node."""
+    """Whether a single replica may use this volume beside its replacement."""
     return _role(mount) == SHARED
 
 
@@ -219,25 +223,34 @@ def is_of_path(mount: Mount) -> bool:
     return has_own_data(mount) and PATH_LABEL in _labels(mount)
 
 
-def may_share_paths(spec: ServiceSpec, former: Service | None) -> bool:
-    """Whether the replicas of a new spec use one volume for each path of the project.
+def may_share_storage(spec: ServiceSpec, former: Service | None) -> bool:
+    """Whether the replicas of a new spec use one copy of each volume and path.
 
-    They do not if they cannot run on one node, or if they have had a volume on each node so far.
+    They do, unless they have had a copy on each node so far (`cluster.locality.replicas`).
     """
-    if not any(map(is_of_path, all_mounts(spec.task_template))) or not _fits_one_node(spec):
+    if spec.is_global or not all_mounts(spec.task_template):
         return False
-    if former is None or former.shares_paths or former.spec.replicas_when_started <= 1:
-        return True
-    return not any(map(is_of_path, all_mounts(former.spec.task_template)))
+    return former is None or not may_be_spread(former)
 
 
-def _fits_one_node(spec: ServiceSpec) -> bool:
+def may_be_spread(service: Service) -> bool:
+    """Whether a service has mounts of which its replicas use, or have used, each node's copy."""
+    spec = service.spec
+    if service.shares_storage or not all_mounts(spec.task_template):
+        return False
+    return has_replicas(spec) or not spec.replicas_when_started
+
+
+def limit_per_node(spec: ServiceSpec) -> str:
+    """Return the setting that keeps the tasks of a service from fitting one node; "" for none."""
     tasks = spec.max_concurrent if spec.is_job else spec.replicas_when_started
     most = (spec.task_template.placement or Placement()).max_replicas
-    if any(port.publish_mode == "host" and port.published_port for port in spec.ports):
-        most = 1
-    is_too_many = 0 < most < tasks  # 0 stands for no limit
-    return not spec.is_global and not is_too_many
+    if 0 < most < tasks:  # 0 stands for no limit
+        return f"max_replicas_per_node: {most}"
+    for port in spec.ports if tasks > 1 else ():
+        if port.publish_mode == "host" and port.published_port:
+            return f"mode: host of port {port.published_port}"
+    return ""
 
 
 def _has_templates(spec: ServiceSpec) -> bool:

@@ -3,7 +3,6 @@
 `stack.cli.objects.service_spec` has the commands that create and update them.
 """
 
-from collections.abc import Iterator
 from copy import deepcopy
 
 import click
@@ -24,10 +23,6 @@ from stack.deploy.job_triggers import is_manual_job
 from stack.deploy.poller import Poller
 from stack.deploy.waiting.proxy_delivery import LONGEST_WAIT_S, specs_of, wait_for_routes
 from stack.engine.client import EngineClient, repeated_if_changed
-from stack.engine.payloads import Json
-from stack.engine_api.host_paths import PATH_LABEL
-from stack.engine_api.phrases import NOT_SHARED
-from stack.engine_api.well_known import SCRATCH, SHARED, VOLUME_LABEL
 from stack.errors import StackError
 from stack.features.cron.commands import run, runs
 
@@ -104,37 +99,7 @@ def _scale(client: EngineClient, name: str, replicas: int) -> None:
     if replicas and is_manual_job(spec):
         raise StackError(f"cannot scale {name}: it is a job, which 'stack run {spec['Name']}' runs")
     spec["Mode"]["Replicated"] = {"Replicas": replicas}
-    warnings = client.update_service(found["ID"], found["Version"]["Index"], spec)
-    print_warnings(warnings)
-    if replicas > 1 and not any(map(NOT_SHARED.is_in, warnings)):  # Docker Swarm does not warn
-        print_warnings(
-            f"tasks of {name} do not share {volume}: each node has its own, which begins empty. "
-            f"If they need the same data, go back: stack service scale {name}=1"
-            for volume in _local_volumes(spec.get("TaskTemplate") or {})
-        )
-
-
-def _local_volumes(template: Json) -> Iterator[str]:
-    """Yield the volumes that have one name for all tasks, but separate data on each node.
-
-    Volumes for a project's mounted paths are left out. The managers warn of these, as they know
-    whether replicas share them.
-    """
-    for mount in (template.get("ContainerSpec") or {}).get("Mounts") or ():
-        name = mount.get("Source", "")
-        options = mount.get("VolumeOptions") or {}
-        if PATH_LABEL in (options.get("Labels") or {}):
-            continue
-        driver = options.get("DriverConfig") or {}
-        if (
-            mount.get("Type") == "volume"
-            and name
-            and not any(own in name for own in (".Task.", ".Node."))
-            and driver.get("Name", "") in {"", "local"}
-            and "device" not in (driver.get("Options") or {})
-            and (options.get("Labels") or {}).get(VOLUME_LABEL) not in {SCRATCH, SHARED}
-        ):
-            yield name
+    print_warnings(client.update_service(found["ID"], found["Version"]["Index"], spec))
 
 
 @service.command("rm")

@@ -20,10 +20,10 @@ from stack.features.migrate.facts import Facts
 from stack.features.migrate.front_proxy import proxy_obstacles
 from stack.features.migrate.groups import running_projects, words_in_settings
 from stack.features.migrate.network_names import container_names, networks_of
-from stack.features.migrate.plan import host_directory, is_local
+from stack.features.migrate.plan import host_directory
 from stack.features.migrate.port_protection import closing_ports, port_cautions, port_obstacles
 from stack.features.migrate.written_files import files_outside_volumes
-from stack.project_files.uses import has_replicas, uses_in
+from stack.project_files.uses import uses_in
 
 _MOST_NAMED: Final = 5
 
@@ -207,11 +207,6 @@ def _bad_condition(container: Container) -> str:
 def _of_volumes(facts: Facts, service: Service) -> Iterator[str]:
     keys = (one.source for one in service.mounts if one.type == "volume" and one.source)
     for volume in (facts.compose.volumes[key] for key in keys):
-        if is_local(volume) and has_replicas(service) and not volume.role:
-            yield (
-                f"the replicas of {service.name} would each get another volume {volume.key} on"
-                f" other nodes: add x-stack: {{shared: true}} to volumes.{volume.key}"
-            )
         if volume.project:
             yield (
                 f"volumes.{volume.key} has a directory of the project as its device, which other"

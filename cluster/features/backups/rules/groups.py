@@ -181,7 +181,7 @@ def _groups(services: Table[Service], storage: StorageMap, unadopted: frozenset[
             if use.is_of_step or use.storage.kind != "volume" or use.storage.name in unadopted:
                 continue
             policy = policy_of(use.mount)
-            if policy.is_wanted:
+            if policy.is_wanted and use.is_binding:  # spread replicas have no one copy to back up
                 members.setdefault(use.storage.name, DesiredBackup(policy, service))
     needed_together = {storage.group_of(Storage("volume", name)).volumes for name in members}
     groups = [

@@ -1,8 +1,8 @@
 """Finds storage that is split between nodes, has other options or has a second writer; pure.
 
 `cluster.locality.storage` says which services need which storage on one node. The scheduler keeps
-new tasks together, but it moves no running task. So tasks that were placed before, and the
-replicas of one service, may be apart.
+new tasks together, but it moves no running task. So tasks that were placed before may be apart, and
+so may the replicas of an earlier release (`cluster.locality.replicas`).
 
 *Storage* is a volume or the path of a bind mount. A mount is *binding* if its task must run on the
 node with the data.
@@ -13,16 +13,21 @@ from collections.abc import Iterator, Sequence
 from shlex import quote
 from typing import NamedTuple
 
+from cluster.locality.databases import is_database_service
 from cluster.locality.homes import homes_of
 from cluster.locality.mount_conflicts import other_options, other_writers
 from cluster.locality.paths import homes_of_path, is_on_network
-from cluster.locality.places import VolumePlaces
+from cluster.locality.places import VolumePlaces, is_on_each_node
+from cluster.locality.renewal import brings_files
+from cluster.locality.replicas import nodes_of_copies, nodes_with_files, spread_storage
 from cluster.locality.storage import Storage, Use, storage_map, uses_of
+from cluster.locality.twins import are_replicas_members
 from cluster.model.messages.diagnosis import Finding, Severity, finding
 from cluster.model.nodes.node import Node
 from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
 from cluster.model.tasks.task_state import TaskState
+from cluster.model.tasks.volume_mounts import limit_per_node
 from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState
 from stack.engine_api.host_paths import PATH_LABEL
@@ -41,8 +46,11 @@ class _User(NamedTuple):
 def storage_findings(state: ClusterState) -> Iterator[Finding]:
     """Yield all problems of volumes and paths that need no knowledge of backups."""
     yield from mount_findings(state)
+    for service in state.services:
+        yield from _spread_replicas(state, service)
     for storage, users in sorted(_users(state).items()):
-        yield from _split(state, storage, users)
+        joined = [one for one in users if one.use.is_binding or storage.kind == "temporary"]
+        yield from _split(state, storage, joined)
         if storage.kind == "path":
             yield from _beside_volume(state, storage, users[0])
 
@@ -58,6 +66,40 @@ def mount_findings(state: ClusterState) -> Iterator[Finding]:
         if service.spec.is_global or service.spec.replicas:
             for node, text, remedy in other_writers(state, service.spec):
                 yield finding("warning", "volumes", node, text, remedy)
+
+
+def _spread_replicas(state: ClusterState, service: Service) -> Iterator[Finding]:
+    """Yield an error if the replicas of a service have different files under one name."""
+    split = sorted(one for one in spread_storage(state, service) if _is_split(state, service, one))
+    if not split or are_replicas_members(state, service):
+        return
+    ids = set().union(*(nodes_of_copies(state, service, one) for one in split))
+    nodes = sorted(filter(None, map(state.node, ids)), key=lambda node: node.shown_name)
+    text = (
+        f"the replicas of service {service.spec.name} see different files in"
+        f" {', '.join(map(str, split))}: {', '.join(node.shown_name for node in nodes)} each have"
+        " their own"
+    )
+    name = service.spec.name
+    choice = f"stack volume use {quote(split[0].name)} NODE"
+    remedy = f"run `{choice}`"
+    if is_database_service(state, service.spec):
+        remedy = f"run `stack service scale {name}=0 && {choice} && stack service scale {name}=1`"
+    elif limit := limit_per_node(service.spec):
+        remedy = f"deploy it without {limit}, and {remedy}"
+    remedy += "; it then runs on one node, and the files of the others are kept, but not merged"
+    key = "same_on_all_nodes" if split[0].kind == "path" else "scratch"
+    remedy += f". If each node may have its own, add x-stack: {{{key}: true}}"
+    yield finding("error", "volumes", nodes[0] if nodes else None, text, remedy)
+
+
+def _is_split(state: ClusterState, service: Service, storage: Storage) -> bool:
+    """Whether spread replicas have copies that should be one; the project's files are the same."""
+    if storage.kind == "volume":
+        is_given = brings_files(service, storage.name) and not nodes_with_files(state, storage.name)
+        if is_given or is_on_each_node(state, storage.name):
+            return False
+    return len(nodes_of_copies(state, service, storage)) > 1
 
 
 def _users(state: ClusterState) -> dict[Storage, list[_User]]:
@@ -94,10 +136,8 @@ def _split(state: ClusterState, storage: Storage, users: Sequence[_User]) -> Ite
     )
     if all(user.use.is_binding for user in apart):
         remedy = f"run `{_gathering(state, storage, node, services)}`"
-    elif storage.kind == "volume":
-        remedy = "add x-stack: {shared: true} to the volume and deploy, or run one replica"
     else:
-        remedy = "run one replica, or use a named volume with x-stack: {shared: true}"
+        remedy = "run one replica, or use an ordinary named volume"
     if storage.kind == "path":
         remedy += "; if that is intended, add x-stack: {same_on_all_nodes: true} to the mounts"
     if storage.kind != "temporary":
