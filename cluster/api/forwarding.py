@@ -46,6 +46,7 @@ _FORWARDED_HEADERS: Final = (
     REGISTRY_AUTH_HEADER.lower(),
     "accept",
     LEASE_HEADER.lower(),
+    "user-agent",
 )
 _RETURNED_HEADERS: Final = ("content-type", "content-length")
 _CHUNK_BYTES: Final = 256 * 1024

@@ -22,6 +22,7 @@ from cluster.model.networks.network_view import SHORT_ID
 from cluster.model.tasks.hooks import extensions_of
 from cluster.model.tasks.task import Task
 from cluster.runtime.log import log
+from stack.engine_api.databases import is_database
 from stack.engine_api.docker_phrases import NO_BIND_SOURCE, NO_SUCH_IMAGE
 from stack.engine_api.phrases import NEVER_PULLED
 from stack.engine_api.well_known import TASK_ID_LABEL
@@ -52,9 +53,11 @@ class ContainerCreation:
         if pull_policy == "always":
             payload["Image"] = await self._node.images.pull(image, self._login())
         elif not pull_policy:
-            user = image_user(self._task)
-            version = self._task.spec_version
-            await self._node.images.refresh(image, self._login(), user, version)
+            container = self._task.spec.container
+            if not is_database(image, (*container.command, *container.args)):
+                user = image_user(self._task)
+                version = self._task.spec_version
+                await self._node.images.refresh(image, self._login(), user, version)
             payload["Image"] = self._node.images.likely_name(image)
         try:
             await self._create(payload, api_version)

@@ -62,6 +62,11 @@ def is_database_service(state: ClusterState, spec: ServiceSpec) -> bool:
     return bool(accesses)
 
 
+def has_database(state: ClusterState, volume: str) -> bool:
+    """Whether a node has seen the files of a database's server in a volume."""
+    return volume in _reported(state.nodes, state.clusters)
+
+
 def _role(spec: ServiceSpec) -> Role:
     if spec.is_job or MANUAL_JOB_LABEL in spec.labels or schedule_of(spec.labels):
         return "client"

@@ -17,7 +17,7 @@ from stack.console.option_groups import option_group
 from stack.console.project import report
 from stack.console.terminal import say
 from stack.deploy.images import image_digests, pulled_tags
-from stack.deploy.images.moved_tags import moved_tag_warning
+from stack.deploy.images.database_images import DatabaseImages, as_of_preview
 from stack.deploy.images.pull_policy import SPARING, Pull, SparingLookup, data_lookup, policies_in
 from stack.deploy.planning.plan import ObservedStack
 from stack.deploy.planning.step_images import observed_steps, step_specs, with_step_images
@@ -26,6 +26,7 @@ from stack.engine.payloads import Json
 from stack.engine.registry_logins import RegistryLogins
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.errors import StackError
+from stack.translate.object_names import full_image
 from stack.translate.stack_spec import StackSpec
 
 
@@ -41,6 +42,7 @@ class ImageOptions(msgspec.Struct, frozen=True):
     is_for_run: bool = False  # builds are for a one-off task, and no deployment takes them
     pull: Pull = "policy"  # --pull of `up` and `run`
     build_only: tuple[str, ...] = ()  # services; with --build-only, no others are built anew
+    data_from: str = ""  # the stack from which a preview's databases get their data and images
 
     def logins(self, services: Iterable[Json]) -> dict[str, str]:
         """The encoded registry login of each service, by the service's name."""
@@ -98,6 +100,7 @@ class _Pinned(msgspec.Struct, frozen=True):
     wanted: StackSpec
     specs: Sequence[Json]
     observed: ObservedStack
+    follows_pulls: bool
 
 
 class StackPinning:
@@ -175,25 +178,22 @@ class StackPinning:
         pinned = msgspec.structs.replace(
             wanted, services=tuple(with_step_images(spec, steps) for spec in services)
         )
-        if choice.pull == "policy" and not choice.is_for_run:
-            warning = moved_tag_warning(self._client, wanted, pinned, observed, self._pusher_of)
-            print_warnings({warning} - {"", *self._printed})
-            self._printed.add(warning)
-        self._last = _Pinned(wanted, resolved.services, with_steps)
+        follows_pulls = bool(_following_pulls(wanted, lookups.databases))
+        self._last = _Pinned(wanted, resolved.services, with_steps, follows_pulls)
         return pinned
 
     def note_pulls(self, wanted: StackSpec, observed: ObservedStack) -> None:
-        """Look up each ``latest`` that a policy holds back, and let deployments take a new one."""
-        specs = _following_pulls(wanted)
+        """Look up each tag that is held back until a pull, and let deployments take a new image."""
+        observed = _with_steps(observed)
+        lookups = self._lookups_for(wanted, observed)
+        specs = _following_pulls(wanted, lookups.databases)
         if not specs:
             return
-        observed = _with_steps(observed)
-        lookup = self._lookups_for(wanted, observed).anywhere
         logins = self.logins(specs)
         newest = {}
         for spec in specs:
             tag = pulled_tags.tag_of(spec)
-            result = lookup(image_digests.image_of(spec), logins.get(spec["Name"], ""))
+            result = lookups.anywhere(image_digests.image_of(spec), logins.get(spec["Name"], ""))
             if isinstance(result, image_digests.Distribution):
                 if not result.is_pushed:  # deployments take a pushed image in any case
                     newest[tag] = result.digest
@@ -212,7 +212,7 @@ class StackPinning:
     def forget_deployed_pulls(self) -> None:
         """Drop the notes of `note_pulls` that the stack of the last call of `pinned` has served."""
         last = self._last
-        if last is None or last.wanted.keeps_existing or not _following_pulls(last.wanted):
+        if last is None or last.wanted.keeps_existing or not last.follows_pulls:
             return
         pulls = self._pulls_of(last.wanted.name)
         with suppress(OSError):  # a note that stays is not for the images that run now
@@ -222,10 +222,11 @@ class StackPinning:
         """Return each ``pull_policy`` that neither an option nor ``stack pull`` has overruled."""
         if self._choice.pull != "policy":
             return {}
-        policies = policies_in(wanted)
+        databases = self._lookups_for(wanted, observed).databases
+        policies = policies_in(wanted, databases)
         if self._choice.resolve == "always":  # with "never", no node would fetch a newer image
             return {name: policy for name, policy in policies.items() if policy == "never"}
-        for spec in _following_pulls(wanted):
+        for spec in _following_pulls(wanted, databases):
             if pulled_tags.is_pulled(spec, self._pulls_of(wanted.name).read(), observed):
                 del policies[spec["Name"]]
         return policies
@@ -244,8 +245,22 @@ class StackPinning:
             image_digests.registry_lookup, self._client, stack, built, is_for_run=choice.is_for_run
         )
         pushed = cache(lookup(is_pushed=True))
-        of_data = data_lookup(self._client, stack, built)
-        return SparingLookup(choice.pull, pushed, cache(lookup()), observed, self._local, of_data)
+        known = self._client.stack_images(stack)
+        databases = list(known.get("Databases") or ())
+        if choice.data_from:
+            of_source = self._client.stack_images(choice.data_from).get("Databases") or ()
+            databases += as_of_preview(of_source, choice.data_from, stack)
+        return SparingLookup(
+            choice.pull,
+            pushed,
+            cache(lookup()),
+            observed,
+            self._local,
+            data_lookup(known.get("DataImages") or (), built),
+            DatabaseImages(
+                one for one in databases if full_image(one["Image"].partition("@")[0]) not in built
+            ),
+        )
 
     def _announce(self, unbuilt: Mapping[str, image_digests.Unbuilt]) -> None:
         """Say which images a deployment would build, or why it could not."""
@@ -270,8 +285,8 @@ def _with_steps(observed: ObservedStack) -> ObservedStack:
     return msgspec.structs.replace(observed, services=known)
 
 
-def _following_pulls(wanted: StackSpec) -> list[Json]:
-    policies = policies_in(wanted)
+def _following_pulls(wanted: StackSpec, databases: DatabaseImages) -> list[Json]:
+    policies = policies_in(wanted, databases)
     specs = _services_and_steps(wanted)
     return [spec for spec in specs if pulled_tags.follows_pulls(spec, policies)]
 
@@ -301,7 +316,7 @@ IMAGE_OPTIONS = (
         type=click.Choice(("always", "changed", "never")),
         help="Pin images to their registry digests: always, only new and changed images, or "
         "never. Fails if a new image has no digest, unless the manager has the image locally. "
-        "Default: always, unless a service's pull_policy says otherwise.",
+        "Default: always, except for databases and where a pull_policy says otherwise.",
     ),
     login_option,
 )

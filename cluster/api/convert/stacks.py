@@ -11,7 +11,9 @@ from cluster.commands.deployments.leases import held_lease
 from cluster.commands.deployments.previews import nodes_to_clean
 from cluster.commands.deployments.unreported_rollbacks import has_unreported_rollback
 from cluster.commands.images.data_images import data_images
+from cluster.commands.images.database_images import database_images
 from cluster.commands.stack_revisions import has_drifted, inputs_of, services_of_stack
+from cluster.model.images.data_image import DataImage
 from cluster.model.services.service import ServiceSpec
 from cluster.model.stack import Rollout, StackRevision
 from cluster.model.units import Timestamp, after
@@ -59,13 +61,22 @@ def inputs_json(state: ClusterState, name: str) -> dict[str, Any]:
 
 
 def images_json(state: ClusterState, name: str) -> dict[str, Any]:
-    """Return the images that a stack needs although no service has them; the oldest come first."""
+    """Return the images of a stack's databases, and those that it needs without a service."""
     stack = state.stack_by_name(name)
-    shown = []
-    for one in (record for record in data_images(state) if record.stack == name):
-        platforms = [{"Architecture": p.architecture, "OS": p.os} for p in one.platforms]
-        shown.append({"Service": one.service, "Image": one.image, "Platforms": platforms})
-    return {"DataImages": shown, "ProfileImages": list(stack.profile_images if stack else ())}
+    return {
+        "Databases": [_image_json(one) for one in database_images(state, name)],
+        "DataImages": [_image_json(one) for one in data_images(state) if one.stack == name],
+        "ProfileImages": list(stack.profile_images if stack else ()),
+    }
+
+
+def _image_json(record: DataImage) -> dict[str, Any]:
+    return {
+        "Service": record.service,
+        "Image": record.image,
+        "Platforms": [{"Architecture": one.architecture, "OS": one.os} for one in record.platforms],
+        "Volumes": list(record.volumes),
+    }
 
 
 def preview_json(state: ClusterState, name: str) -> dict[str, Any] | None:

@@ -20,6 +20,7 @@ from cluster.api.request import ApiRequest
 from cluster.api.routing import Routes, computed
 from cluster.commands import services
 from cluster.commands.deployments.previews import check_not_from_stack_file, expiry_warnings
+from cluster.commands.images.database_images import with_kept_image
 from cluster.commands.images.image_scope import pinned
 from cluster.commands.lookup import find_service
 from cluster.commands.path_choice import Reports, choose_nodes, with_new_paths
@@ -32,13 +33,14 @@ from cluster.model.services.service import Service, ServiceSpec
 from cluster.model.spec_struct import kept
 from cluster.store.service_domains import domains_of
 from cluster.store.transaction import Transaction
-from stack.engine_api.well_known import REGISTRY_AUTH_HEADER
+from stack.engine_api.well_known import IMAGE_LABEL, REGISTRY_AUTH_HEADER
 
 ROUTES = Routes()
 
 _FILTERS = ("id", "name", "label", "mode", "runtime")
 _MODES = ("replicated", "global", "replicated-job", "global-job")
 _STATUS_SINCE = ApiVersion(1, 41)
+_DOCKER_CLIENT = "Docker-Client/"
 
 
 @ROUTES.add("GET", "/services", tokens="stack", dashboard="look", is_plain=True)
@@ -83,13 +85,15 @@ async def make_service(api: RequestContext, request: ApiRequest) -> web.StreamRe
     auth = _credentials(request).given
     named = api.node.manager().pushed_images
     reports = await _reports_of_new_paths(api, spec)
+    is_of_file = _is_of_docker_stack_deploy(request, spec)
 
     def create(tx: Transaction) -> services.Accepted:
         check_not_from_stack_file(tx.state, spec)
         wanted = pinned(tx.state, named, spec, api.caller.token)
+        wanted, notes = with_kept_image(tx.state, named, wanted) if is_of_file else (wanted, ())
         accepted = services.create_service(tx, wanted, api.new_id, auth)
         choose_nodes(tx, [find_service(tx.state, accepted.service_id).spec.name], reports)
-        return accepted
+        return replace(accepted, warnings=(*accepted.warnings, *notes))
 
     accepted = await store.update(create)
     return json_response(
@@ -173,6 +177,7 @@ async def _requested_change(
     credentials = _credentials(request, from_previous_spec=auth_from == "previous-spec")
     named = api.node.manager().pushed_images
     reports = await _reports_of_new_paths(api, spec)
+    is_of_file = _is_of_docker_stack_deploy(request, spec)
 
     def change(tx: Transaction) -> services.Accepted:
         former = find_service(tx.state, service_text).spec
@@ -180,12 +185,22 @@ async def _requested_change(
         is_same = validate_service_spec(tx.state, spec, former) == former
         token = api.caller.token
         wanted = pinned(tx.state, named, spec, token, None if is_same else former)
+        wanted, notes = with_kept_image(tx.state, named, wanted) if is_of_file else (wanted, ())
         accepted = services.update_service(tx, service_text, version, wanted, credentials)
         choose_nodes(tx, [former.name], reports)
         warnings = expiry_warnings(tx.state, former, find_service(tx.state, service_text).spec)
-        return replace(accepted, warnings=(*accepted.warnings, *warnings))
+        return replace(accepted, warnings=(*accepted.warnings, *warnings, *notes))
 
     return change
+
+
+def _is_of_docker_stack_deploy(request: ApiRequest, spec: ServiceSpec) -> bool:
+    """Whether Docker's client has made a spec from a stack's file.
+
+    For ``docker service update`` it sends back the spec that it has read, which names a runtime.
+    """
+    is_of_docker = request.http.headers.get("User-Agent", "").startswith(_DOCKER_CLIENT)
+    return is_of_docker and IMAGE_LABEL in spec.labels and not spec.task_template.runtime
 
 
 async def _reports_of_new_paths(api: RequestContext, spec: ServiceSpec) -> Reports:

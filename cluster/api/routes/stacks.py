@@ -71,8 +71,8 @@ def list_stacks(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
 async def inspect_stack(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show one stack, or with ``try`` only what the caller needs to know before a deployment.
 
-    With ``images`` it shows only which images the stack's removed services have left their data
-    with, and those of its services with a profile.
+    With ``images`` it shows only the images of the stack's databases, those with which its removed
+    services have left their data, and those of its services with a profile.
     """
     state = api.state
     name = request.parameter("name")
@@ -80,6 +80,7 @@ async def inspect_stack(api: RequestContext, request: ApiRequest) -> web.StreamR
         token = api.caller.token
         whole = api.node.replica().view()  # a deploy token's part of the state has no volumes
         is_visible = token is None or token.is_read_only or narrowed(token, whole).covers(name)
+        is_visible |= token is not None and token.may_copy(name)  # its previews need those images
         return json_response(stacks.images_json(whole if is_visible else state, name))
     if strict_flag(request.query, "try"):
         abilities: dict[str, int] = {"CanTry": api.caller.sees_values}

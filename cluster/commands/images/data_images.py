@@ -1,7 +1,7 @@
 """Remembers the images of removed services for as long as their data exists.
 
 A database may be unable to open its files with another image, and revisions last only a day after
-``stack down``. So cleanups keep these *data images*, and ``pull_policy: missing`` returns to them.
+``stack down``. So cleanups keep these *data images*, and a database returns to them.
 """
 
 from collections.abc import Collection, Iterable
@@ -45,18 +45,25 @@ def remember_image(tx: Transaction, service: Service) -> None:
     name = service.spec.name
     if _is_on_trial(tx.state, service) and any(one.service == name for one in cluster.data_images):
         return
-    template = service.spec.task_template
-    volumes = _written_volumes(service)
-    platforms = template.placement.platforms if template.placement is not None else ()
     records = [one for one in cluster.data_images if one.service != name]
-    if volumes or any(home.service == name for home in cluster.path_homes):
-        records += (
-            DataImage(stack=stack, service=name, image=image, platforms=platforms, volumes=volumes)
-            for image in dict.fromkeys(filter(None, images_of(template)))
-        )
+    if _written_volumes(service) or any(home.service == name for home in cluster.path_homes):
+        images = dict.fromkeys(filter(None, images_of(service.spec.task_template)))
+        records += (image_record(service, image) for image in images)
     if len(records) > MAX_DATA_IMAGES:
         records = _with_data(tx.state, records)[-MAX_DATA_IMAGES:]
     _store(tx, records)
+
+
+def image_record(service: Service, image: str) -> DataImage:
+    """Return the record of one of a service's images."""
+    placement = service.spec.task_template.placement
+    return DataImage(
+        stack=stack_of(service.spec.labels),
+        service=service.spec.name,
+        image=image,
+        platforms=placement.platforms if placement is not None else (),
+        volumes=_written_volumes(service),
+    )
 
 
 def forget_images(tx: Transaction, stack: str, images: Collection[str]) -> None:

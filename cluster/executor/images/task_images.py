@@ -6,6 +6,8 @@ restart, because registries limit the number of pulls.
 
 This applies only to images that are known to come from their registry. Others were built, imported
 or loaded on the node (`PulledImages`): a registry might have a foreign image of the same name.
+Nor does it apply to the image of a database, whichever service runs it: a server that has the same
+tag would get the newer image with its next task.
 
 Images that users have pushed to the cluster come from its managers, through a registry on this node
 (`cluster.features.registry`). The engine knows them by that registry's name.
@@ -36,6 +38,7 @@ from cluster.model.tasks.task import Task
 from cluster.runtime.extension_point import ExtensionPoint
 from cluster.runtime.log import log
 from cluster.system.durable_files import replace_file
+from stack.engine_api.databases import is_database
 from stack.engine_api.docker_phrases import NO_SUCH_IMAGE
 from stack.engine_api.login_advice import login_advice
 
@@ -103,8 +106,8 @@ class Images:
         """Pull the image that a tag names now; if that fails, the node's image is used.
 
         Nothing happens for digests and IDs, which never change their meaning, for images that the
-        node does not have or that did not come from a registry, and when a service's version has
-        been refreshed before.
+        node does not have or that did not come from a registry, for those of databases, and when a
+        service's version has been refreshed before.
 
         Raises:
             NoRoom: a newer image does not fit. That fails an update; later tasks use the old one.
@@ -118,7 +121,7 @@ class Images:
         async with self._refreshing.setdefault(service_id, asyncio.Lock()):
             if self._refreshed.get(service_id) == spec_version:
                 return
-            if await self._came_from_its_registry(image):
+            if await self._follows_its_tag(image):
                 try:
                     await self.pull(image, auth)
                 except NotFound as error:
@@ -132,7 +135,10 @@ class Images:
                     raise
             self._refreshed[service_id] = spec_version
 
-    async def _came_from_its_registry(self, image: str) -> bool:
+    async def _follows_its_tag(self, image: str) -> bool:
+        """Whether an image came from its registry, and is not that of a database."""
+        if is_database(image):
+            return False
         if await self._engine.origin_source() == "nothing" and not self._records.has_name(image):
             return False  # the inspection of an image is slow with containerd's store
         origin = await self._origins.call(image, lambda: self._engine.image_origin(image))
@@ -181,7 +187,7 @@ class Images:
         try:
             for image in order.pull:
                 is_missing = await self._engine.image_origin(image) is None
-                if is_missing or ("@" not in image and await self._came_from_its_registry(image)):
+                if is_missing or ("@" not in image and await self._follows_its_tag(image)):
                     await self.pull(image, order.auth)
         except ClusterError as error:
             return ImagesReport(error=str(error))

@@ -221,6 +221,7 @@ def deploy(  # noqa: PLR0913, PLR0915 (one for each group of options)
         )
         connect = functools.cache(lambda: api_client(ctx))
         data_from = preview.data_from if preview else ""
+        images = replace(images, data_from=data_from)
         before_build = functools.partial(_before_build, preflight, kept, data_from)
         judge = None  # set if the managers' rules are applied only once something changes
         if builds or build_only:

@@ -10,6 +10,7 @@ from stack.console.image_options import ImageOptions, StackPinning
 from stack.console.option_groups import choice_option
 from stack.console.project import ProjectOptions, load_project
 from stack.console.terminal import say
+from stack.deploy.images.database_images import DatabaseImages
 from stack.deploy.images.image_digests import ResolveImage, image_of
 from stack.deploy.images.pull_policy import policies_in
 from stack.deploy.planning.stack_reader import read_stack
@@ -45,7 +46,8 @@ def pull(
 ) -> None:
     """Look up the project's newest images, and fail if one is missing. No service is changed.
 
-    The next deployment from this machine takes a new 'latest', even with pull_policy: missing.
+    The next deployment from this machine takes them, also for databases. With pull_policy:
+    missing it takes only a new 'latest'.
     """
     project = ProjectOptions(services=names, no_deps=not include_deps)
     loaded = load_project(as_deployed(project, "", lambda: client), "")
@@ -67,7 +69,7 @@ def pull(
     for spec in pinned.services:
         say(f"{spec['Name']}: {image_of(spec)}", err=True)
     say("The nodes pull these images when 'stack up -d' deploys them.", err=True)
-    if "missing" in policies_in(wanted).values():
+    if "missing" in policies_in(wanted, DatabaseImages()).values():
         say(
             "With pull_policy: missing, that holds only for the tag latest, and on this machine."
             " 'stack up -d --pull always' takes any newer image.",

@@ -2,26 +2,30 @@
 
 Compose pulls to one engine. Here a deployment chooses one digest for all nodes, so to pull means to
 ask the registry for a newer digest. A node that lacks the chosen image fetches it in any case.
+
+A database without a ``pull_policy`` has `OF_DATABASE`. That is no part of its spec, so no service
+restarts when it turns out to be a database.
 """
 
 import re
-from collections.abc import Callable, Collection, Iterable, Mapping
-from functools import cache
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from http import HTTPStatus
 from typing import Final, Literal, NamedTuple
 
+from stack.compose.jobs import is_job
+from stack.deploy.images.database_images import DatabaseImages
 from stack.deploy.images.image_digests import (
     Distribution,
     Local,
     Lookup,
     LookupResult,
+    buildable_images,
     image_of,
     platforms_of,
     short_name,
 )
 from stack.deploy.planning.plan import ObservedStack
 from stack.deploy.planning.step_images import step_specs
-from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Service
 from stack.engine_api.durations import duration_s
 from stack.engine_api.timestamps import unix_time
@@ -34,6 +38,10 @@ Pull = Literal["always", "missing", "never", "policy"]
 SPARING: Final[tuple[Pull, ...]] = ("missing", "never")
 """The policies that prefer an image that the cluster has to the newest one of the registry."""
 
+OF_DATABASE: Final = "database"
+"""The default policy of a database: like "missing", but ``stack pull`` ships any of its tags."""
+
+_JOB_MODES: Final = frozenset({"ReplicatedJob", "GlobalJob"})
 _NAMED_PERIODS: Final = {"daily": "every_1d", "weekly": "every_1w"}
 
 
@@ -50,6 +58,7 @@ class SparingLookup(NamedTuple):
     observed: ObservedStack
     local: Local
     of_data: OfData
+    databases: DatabaseImages
 
     def find(self, image: str, login: str) -> LookupResult:
         """Return the pushed image, else that of a service or its data, else the manager's own."""
@@ -72,10 +81,15 @@ class SparingLookup(NamedTuple):
             policy = policies.get(name, "")
             current = self.observed.services.get(name)
             is_running = current is not None and _runs(current, image)
-            if policy not in SPARING and not (is_running and _is_fresh(current, policy, now_s)):
+            is_sparing = policy in {*SPARING, OF_DATABASE}
+            if not is_sparing and not (is_running and _is_fresh(current, policy, now_s)):
                 continue
             found = self._of_cluster(image)
             if found is None and not is_running:
+                former = self.databases.former(spec) if self.databases.is_database(spec) else None
+                if former is not None:  # without a digest, its node has the tag that it has run
+                    spared[name] = _distribution_of(former)
+                    continue
                 found = self._known(image, name)
             if found is not None or is_running or policy == "never":
                 spared[name] = found
@@ -111,44 +125,54 @@ class SparingLookup(NamedTuple):
         return full_image(image) in map(full_image, running) or self.local(image) is not None
 
 
-def data_lookup(client: EngineClient, stack: str, built: Collection[str]) -> OfData:
-    """Return a lookup that asks the manager once; the name "" stands for any of the services.
+def data_lookup(records: Sequence[Json], built: Collection[str]) -> OfData:
+    """Return a lookup in a stack's ``DataImages``; the name "" stands for any of the services.
 
     It passes over the images that are `built`, as a new build takes the place of a missing one.
     """
 
-    @cache
-    def records() -> list[Json]:
-        return list(client.stack_images(stack).get("DataImages") or ())
-
     def of_data(image: str, service: str) -> Distribution | None:
         if full_image(image) in built:
             return None
-        for record in reversed(records()):
+        for record in reversed(records):
             name, _, digest = record["Image"].partition("@")
             is_of_service = service in {"", record["Service"]}
             if digest and is_of_service and full_image(name) == full_image(image):
-                return Distribution(digest, tuple(record["Platforms"]), keeps_running=True)
+                return _distribution_of(record)
         return None
 
     return of_data
 
 
-def policies_in(wanted: StackSpec) -> dict[str, str]:
+def policies_in(wanted: StackSpec, databases: DatabaseImages) -> dict[str, str]:
     """Return the ``pull_policy`` of the services that have one, and of their steps, by name.
 
-    With a ``build``, ``never`` is left to `image_digests`, which has a missing image built.
+    With a ``build``, ``never`` is left to `image_digests`, which has a missing image built. A
+    database whose image the project builds gets no policy, as it follows its build.
     """
     services = wanted.tree.map_at("services") if wanted.tree is not None else None
+    built = buildable_images(wanted)
     policies: dict[str, str] = {}
     for spec in wanted.services:
         key = spec["Name"].removeprefix(f"{wanted.name}_")
         service = services.map_at(key) if services is not None else None
-        policy = service.text_at("pull_policy") if service is not None else ""
-        if service is None or not policy or (policy == "never" and service.map_at("build")):
+        if service is None:
+            continue
+        policy = service.text_at("pull_policy")
+        is_server = not is_job(service) and _JOB_MODES.isdisjoint(spec.get("Mode") or ())
+        is_built = full_image(image_of(spec).partition("@")[0]) in built
+        if not policy and is_server and not is_built and databases.is_database(spec):
+            policy = OF_DATABASE
+        if not policy or (policy == "never" and service.map_at("build")):
             continue
         policies |= {one["Name"]: policy for one in (spec, *step_specs(spec))}
     return policies
+
+
+def _distribution_of(record: Json) -> Distribution | None:
+    """Return the image that the managers have recorded for a service; None if it has no digest."""
+    digest = record["Image"].partition("@")[2]
+    return Distribution(digest, tuple(record["Platforms"]), keeps_running=True) if digest else None
 
 
 def _runs(service: Service, image: str) -> bool:

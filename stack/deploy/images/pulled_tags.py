@@ -1,21 +1,23 @@
-"""Remembers on this machine which images with the tag ``latest`` ``stack pull`` has looked up.
+"""Remembers on this machine which tags ``stack pull`` has looked up despite a policy.
 
 Compose's pull leaves the new image in the engine, where the next ``up`` finds it whatever the
 ``pull_policy`` says. Here a pull changes nothing in the cluster, so it works with any token.
 It leaves a note instead, with which the next deployment asks the registry.
 
 A note names the outdated images that the stack ran at that time, and is not for a service that
-runs another one. Other tags get no note, as `pull_policy` protects databases with them.
+runs another one. As in Compose, a ``pull_policy`` in the file lets a pull ship only ``latest``.
 """
 
 import os
 from collections.abc import Collection, Mapping
+from functools import cached_property
 from pathlib import Path
 from urllib.parse import quote
 
 import msgspec
 
 from stack.deploy.images.image_digests import image_of
+from stack.deploy.images.pull_policy import OF_DATABASE
 from stack.deploy.planning.plan import ObservedStack
 from stack.engine.client import EngineClient
 from stack.engine.docker_contexts import config_directory
@@ -30,15 +32,24 @@ class PulledTags:
     """The notes for one stack of one cluster, in a file beside Docker's ``config.json``."""
 
     def __init__(self, client: EngineClient, stack: str) -> None:
-        endpoint = client.endpoint
-        cluster = (client.info().get("Swarm") or {}).get("Cluster") or {}  # tokens do not see it
+        self._client = client
+        self._directory = Path(config_directory(os.environ), "stackyard-pulls")
+        self._prefix = quote(f"{stack}.", safe="")
+
+    @cached_property
+    def path(self) -> Path:
+        """The file; its name costs a request."""
+        endpoint = self._client.endpoint
+        swarm = self._client.info().get("Swarm") or {}
+        cluster = swarm.get("Cluster") or {}  # tokens do not see it
         identity = cluster.get("ID") or endpoint.fingerprint or endpoint.url
-        name = quote(f"{stack}.{identity}.json", safe="")
-        self.path = Path(config_directory(os.environ), "stackyard-pulls", name)
+        return self._directory / (self._prefix + quote(f"{identity}.json", safe=""))
 
     def read(self) -> Notes:
         """Return the notes; a missing or damaged file has none."""
         try:
+            if not any(one.name.startswith(self._prefix) for one in self._directory.iterdir()):
+                return {}
             return msgspec.json.decode(self.path.read_bytes(), type=dict[str, list[str]])
         except OSError, ValueError, msgspec.DecodeError:
             return {}
@@ -61,9 +72,12 @@ class PulledTags:
 
 
 def follows_pulls(spec: Json, policies: Mapping[str, str]) -> bool:
-    """Whether a service has the tag ``latest``, and a policy that keeps its image until a pull."""
+    """Whether a service has a policy that keeps its image until a pull."""
+    policy = policies.get(spec["Name"], "always")
+    if policy == OF_DATABASE:
+        return "@" not in image_of(spec)
     is_latest = full_image(image_of(spec)).endswith(":latest")
-    return is_latest and policies.get(spec["Name"], "always") not in ("always", "never", "build")
+    return is_latest and policy not in ("always", "never", "build")
 
 
 def after_pull(notes: Notes, newest: Mapping[str, str], observed: ObservedStack) -> Notes:

@@ -11,7 +11,7 @@ The running image is read from the manager, so it does not matter which client h
 import tempfile
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import cache, partial
 from typing import IO, Final, NamedTuple
 
@@ -19,12 +19,14 @@ from stack.compose.builds import Build
 from stack.compose.loader import Loaded
 from stack.deploy.building.build_inputs import inputs_digest
 from stack.deploy.images.image_digests import image_of
-from stack.deploy.images.moved_tags import with_data
 from stack.deploy.images.pulled_tags import tag_of
+from stack.deploy.planning.plan import written_storage
 from stack.deploy.planning.step_images import step_specs
 from stack.engine.client import EngineClient
+from stack.engine.payloads import Json
+from stack.engine_api.anonymous_volumes import SERVICE_LABEL
 from stack.engine_api.wording import name_some
-from stack.errors import StackError, reason_of
+from stack.errors import EngineError, StackError, reason_of
 from stack.features.registry.held_blobs import HeldBlobs
 from stack.features.registry.image_content import differences
 from stack.translate.object_names import full_image, stack_label
@@ -139,7 +141,7 @@ def _images_with_data(client: EngineClient, stack: str) -> dict[str, dict[str, l
     Jobs are left out, as they have no container to keep.
     """
     specs = [service["Spec"] for service in client.services({"label": stack_label(stack)})]
-    names = with_data(client, specs) if specs else set()
+    names = _with_data(client, specs) if specs else set()
     found: dict[str, dict[str, list[str]]] = defaultdict(dict)
     for spec in sorted(specs, key=lambda spec: spec["Name"]):
         if spec["Name"] not in names or _JOB_MODES.intersection(spec.get("Mode") or ()):
@@ -151,3 +153,12 @@ def _images_with_data(client: EngineClient, stack: str) -> dict[str, dict[str, l
             if digest:
                 found[name].setdefault(digest, []).append(spec["Name"])
     return dict(found)
+
+
+def _with_data(client: EngineClient, specs: Sequence[Json]) -> set[str]:
+    """Return the services that write to lasting storage, or have written to an image's VOLUME."""
+    names = {spec["Name"] for spec in specs if written_storage(spec)}
+    with suppress(EngineError):  # Docker Swarm has no such list
+        written = (one for one in client.volumes()["Volumes"] if one.get("Content") == "written")
+        names.update((one.get("Labels") or {}).get(SERVICE_LABEL, "") for one in written)
+    return names

@@ -333,7 +333,7 @@ def test_a_cron_job_outlasts_its_login_and_the_health_check_of_its_image(
     )
 
 
-def test_a_moved_tag_restarts_only_what_its_pull_policy_allows_and_says_so_for_data(
+def test_a_moved_tag_restarts_only_what_its_pull_policy_allows(
     cluster: Cluster, registry: Registry
 ) -> None:
     usual = {**lean(placement={"constraints": ["node.hostname==h2"]}), "image": image(registry)}
@@ -341,15 +341,13 @@ def test_a_moved_tag_restarts_only_what_its_pull_policy_allows_and_says_so_for_d
         "kept": {**usual, "pull_policy": "missing"},
         "seldom": {**usual, "pull_policy": "every_5200w"},
         "web": usual,
-        "db": {**usual, "volumes": ["data:/data"]},
+        "uploads": {**usual, "volumes": ["data:/data"]},
     }
     file = cluster.compose_file({"services": services, "volumes": {"data": {}}})
 
-    def up(*options: str) -> str:
+    def up(*options: str) -> None:
         command = ("-f", file, "-p", "shop", "up", "-d", "--stable", "0", "--with-registry-auth")
-        return cluster.stack(
-            *command, *options, env={"DOCKER_CONFIG": cluster.docker_config}
-        ).stderr
+        cluster.stack(*command, *options, env={"DOCKER_CONFIG": cluster.docker_config})
 
     up()
     first = image_of(cluster, "shop_kept")
@@ -358,33 +356,8 @@ def test_a_moved_tag_restarts_only_what_its_pull_policy_allows_and_says_so_for_d
     cluster.docker("pull", "--quiet", image(registry, "2"))
     cluster.docker("tag", image(registry, "2"), image(registry))
     cluster.docker("push", "--quiet", image(registry))
-    [warning] = [line for line in up("--strict").splitlines() if "has moved" in line]
-    assert f"restarts shop_db ({image(registry)}) with" in warning
-    assert "`pull_policy: missing`" in warning
+    up("--strict")
     kept = [name for name in services if image_of(cluster, f"shop_{name}") == first]
     assert kept == ["kept", "seldom"]
-    assert "has moved" not in up("--pull", "always", "kept")
-    assert image_of(cluster, "shop_kept") == image_of(cluster, "shop_db")
-
-
-@pytest.mark.variant(of="test_down_and_up_keep_the_image_for_as_long_as_the_data")
-def test_down_and_up_do_not_upgrade_a_database(cluster: Cluster, registry: Registry) -> None:
-    db = {**lean(placement={"constraints": ["node.hostname==h2"]}), "image": image(registry)}
-    db |= {"pull_policy": "missing", "volumes": ["data:/data"]}
-    file = cluster.compose_file({"services": {"db": db}, "volumes": {"data": {}}})
-    up = ("-f", file, "-p", "resting", "up", "-d", "--stable", "0", "--with-registry-auth")
-    down = ("-f", file, "-p", "resting", "down")
-    login = {"DOCKER_CONFIG": cluster.docker_config}
-    cluster.stack(*up, env=login)
-    first = image_of(cluster, "resting_db")
-    push(cluster, registry, "2")
-    cluster.docker("pull", "--quiet", image(registry, "2"))
-    cluster.docker("tag", image(registry, "2"), image(registry))
-    cluster.docker("push", "--quiet", image(registry))
-    cluster.stack(*down)
-    cluster.stack(*up, env=login)
-    assert image_of(cluster, "resting_db") == first
-    cluster.stack(*down, "--volumes", "--yes")
-    cluster.stack(*up, env=login)
-    assert image_of(cluster, "resting_db") != first
-    cluster.stack(*down, "--volumes", "--yes")
+    up("--pull", "always", "kept")
+    assert image_of(cluster, "shop_kept") == image_of(cluster, "shop_uploads")

@@ -52,8 +52,6 @@ def _settings(
     if service.name in retired:
         yield f"profiles: !override [{_RETIRED_PROFILE}]  # the built-in proxy has replaced it"
         return
-    if service.is_database and not service.has("pull_policy") and not service.has("build"):
-        yield "pull_policy: missing  # a deployment does not upgrade the database unasked"
     if routes and not service.below("x-stack").has("http"):
         yield http_line(routes)
     if needed := [name for name, _ in service.below("depends_on").children() if name in retired]:

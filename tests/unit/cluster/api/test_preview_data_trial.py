@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from cluster.commands.access.tokens import find_token
 from cluster.locality.homes import set_home
 from cluster.model.volumes.volume import NodeVolume, VolumeBackup, VolumeHome
 from cluster.store.transaction import Transaction
@@ -44,3 +45,22 @@ async def test_a_dry_run_checks_the_backups(shop: Shop, ci: Pipeline) -> None:
     assert "--allow data-from" in await ci(*DRY_RUN, "shop", "shop-pr", code=1)
     await shop(*PREVIEW, "shop-pr")
     assert "shop-pr keeps its data" in await shop(*DRY_RUN, "shop", "shop-pr", code=0)
+
+
+async def test_a_preview_gets_the_image_that_fits_the_data_of_its_database(
+    shop: Shop, ci: Pipeline
+) -> None:
+    served = f"postgres:16@sha256:{'1' * 64}"
+    await shop(*DEPLOY, "shop", file=FILE.replace("image: web", f"image: '{served}'"))
+    await shop.node.store().update(add_backup)
+    await shop(*PREVIEW, "shop-pr", file=FILE)  # a dry run shows only images that change
+    file = FILE.replace("image: web", "image: 'postgres:16'")
+    dry_run = ("deploy", "--dry-run", "--preview", "--data-from", "shop", "shop-pr")
+    await shop(*dry_run, code=10, file=file)
+    assert f"postgres:16@sha256:{'1' * 8}" in shop.out
+
+    path = "/stacks/shop?images=true"
+    assert served not in str(await ci.api("GET", path))
+    allowed = replace(find_token(shop.state, "ci"), allowed=("data-from=shop",))
+    await shop.node.store().update(lambda tx: tx.update(allowed))
+    assert served in str(await ci.api("GET", path))

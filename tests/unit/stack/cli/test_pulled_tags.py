@@ -31,6 +31,16 @@ def publish(cli: Cli, release: str) -> None:
     cli.engine.digests = dict.fromkeys(("app:latest", "postgres:16"), f"sha256:{release * 64}")
 
 
+def run_script(cli: Cli, script: str) -> None:
+    for command, *words in map(str.split, script.split(";")):
+        if command == "publish":
+            publish(cli, *words)
+        elif command == "up":
+            cli(*UP, *words)
+        else:
+            cli(command, *words)
+
+
 def releases(cli: Cli) -> str:
     """Return the releases of web, worker and db."""
     templates = (specs(cli)[f"shop_{name}"]["TaskTemplate"] for name in ("web", "worker", "db"))
@@ -61,13 +71,25 @@ def releases(cli: Cli) -> str:
     ],
 )
 def test_a_script_ships_only_what_it_asks_for(cli: Cli, script: str, expected: str) -> None:
-    for command, *words in map(str.split, script.split(";")):
-        if command == "publish":
-            publish(cli, *words)
-        elif command == "up":
-            cli(*UP, *words)
-        else:
-            cli(command, *words)
+    run_script(cli, script)
+    assert releases(cli) == expected
+
+
+@pytest.mark.parametrize(
+    ("script", "expected"),
+    [
+        ("up", "221"),
+        ("up --force-recreate", "221"),
+        ("stop; up", "221"),
+        ("up --pull always db", "112"),
+        ("pull; up", "222"),
+    ],
+)
+def test_a_database_needs_no_policy_and_follows_any_pull(
+    cli: Cli, script: str, expected: str
+) -> None:
+    Path("docker-compose.yml").write_text(FILE.replace(", pull_policy: missing", ""))
+    run_script(cli, script)
     assert releases(cli) == expected
 
 

@@ -31,20 +31,17 @@ def test_the_settings_of_a_job_are_in_its_own_section() -> None:
     assert not services["dump"].depends_on
 
 
-def test_it_has_backups_failover_the_pull_policy_of_databases_and_the_domains() -> None:
+def test_it_has_backups_failover_and_the_domains() -> None:
     policy, services = with_override(SHOP)
     assert (policy.backups, policy.every_s, policy.before_deploy) == (1, 300, True)
     assert policy.failover_after_s == 120
-    assert [name for name, one in services.items() if one.pull_policy == "missing"] == ["db"]
     assert services["web"].http == (ROUTE,)
 
 
 def test_the_users_own_settings_stay() -> None:
-    own = SHOP.replace("volumes:", "pull_policy: always, volumes:")
-    own = own.replace("depends_on:", "x-stack: {http: b.test}, depends_on:")
+    own = SHOP.replace("depends_on:", "x-stack: {http: b.test}, depends_on:")
     policy, services = with_override(own + "x-stack: {volumes: {backups: 2, every: 1m}}")
     assert (policy.backups, policy.every_s, policy.failover_after_s) == (2, 60, 120)
-    assert services["db"].pull_policy == "always"
     assert [route.name for route in services["web"].http] == ["b.test"]
 
 

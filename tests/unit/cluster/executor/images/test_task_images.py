@@ -10,6 +10,7 @@ from cluster.executor.images.task_images import FILE_NAME, MAX_RECORDS, Images, 
 from cluster.model.ids import ServiceId
 from cluster.model.images.image_origin import ImageOrigin
 from cluster.model.images.registry_login import RegistryAuth
+from cluster.model.messages.node_images import ImagesOrder
 from cluster.runtime.extension_point import ExtensionPoint
 
 
@@ -99,6 +100,15 @@ async def test_a_tag_is_refreshed_once_for_each_version_of_a_service(pulled: Pul
     assert puller.pulls == 1
     await images.refresh("app:1", None, web, 3)
     assert puller.pulls == 2
+
+
+async def test_the_tag_of_a_database_is_refreshed_for_no_service(pulled: PulledImages) -> None:
+    puller = Puller()
+    puller.origin = ImageOrigin("sha256:1", frozenset({"postgres"}))
+    images = Images(puller, pulled)  # type: ignore[arg-type]
+    await images.refresh("postgres:16", None, WEB, 1)
+    await images.pull_ahead(ImagesOrder(id="1", pull=("postgres:16",)))
+    assert puller.pulls == 0
 
 
 async def test_the_local_image_is_used_while_its_registry_is_away(pulled: PulledImages) -> None:
