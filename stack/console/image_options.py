@@ -17,7 +17,7 @@ from stack.console.option_groups import option_group
 from stack.console.project import report
 from stack.console.terminal import say
 from stack.deploy.images import image_digests, pulled_tags
-from stack.deploy.images.database_images import DatabaseImages, as_of_preview
+from stack.deploy.images.database_images import DatabaseImages
 from stack.deploy.images.pull_policy import SPARING, Pull, SparingLookup, data_lookup, policies_in
 from stack.deploy.planning.plan import ObservedStack
 from stack.deploy.planning.step_images import observed_steps, step_specs, with_step_images
@@ -245,11 +245,8 @@ class StackPinning:
             image_digests.registry_lookup, self._client, stack, built, is_for_run=choice.is_for_run
         )
         pushed = cache(lookup(is_pushed=True))
-        known = self._client.stack_images(stack)
-        databases = list(known.get("Databases") or ())
-        if choice.data_from:
-            of_source = self._client.stack_images(choice.data_from).get("Databases") or ()
-            databases += as_of_preview(of_source, choice.data_from, stack)
+        known = self._client.stack_images(stack, choice.data_from)
+        databases = known.get("Databases") or ()
         return SparingLookup(
             choice.pull,
             pushed,

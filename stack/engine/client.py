@@ -256,10 +256,13 @@ class EngineClient(Connection):
         """Return a stack: its revision, services, lease and last rollout."""
         return self.request("GET", f"/stacks/{quote(stack, safe='')}")
 
-    def stack_images(self, stack: str) -> Json:
-        """Return a stack's DataImages and ProfileImages; {} from Docker Swarm."""
+    def stack_images(self, stack: str, data_from: str = "") -> Json:
+        """Return a stack's Databases, DataImages and ProfileImages; {} from Docker Swarm."""
+        query = {"images": "true"}
+        if data_from:
+            query["data-from"] = data_from
         try:
-            return self.request("GET", f"/stacks/{quote(stack, safe='')}", {"images": "true"})
+            return self.request("GET", f"/stacks/{quote(stack, safe='')}", query)
         except NotFound:
             return {}
 

@@ -70,6 +70,14 @@ def images_json(state: ClusterState, name: str) -> dict[str, Any]:
     }
 
 
+def copied_databases_json(state: ClusterState, source: str, preview: str) -> list[dict[str, Any]]:
+    """Return the databases of a stack under the names that they have in a preview of its data."""
+    return [
+        _image_json(one) | {"Service": preview + one.service.removeprefix(source), "Volumes": []}
+        for one in database_images(state, source)
+    ]
+
+
 def _image_json(record: DataImage) -> dict[str, Any]:
     return {
         "Service": record.service,

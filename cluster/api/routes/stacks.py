@@ -72,7 +72,8 @@ async def inspect_stack(api: RequestContext, request: ApiRequest) -> web.StreamR
     """Show one stack, or with ``try`` only what the caller needs to know before a deployment.
 
     With ``images`` it shows only the images of the stack's databases, those with which its removed
-    services have left their data, and those of its services with a profile.
+    services have left their data, and those of its services with a profile. ``data-from``
+    adds the databases that a preview copies from that stack.
     """
     state = api.state
     name = request.parameter("name")
@@ -80,8 +81,11 @@ async def inspect_stack(api: RequestContext, request: ApiRequest) -> web.StreamR
         token = api.caller.token
         whole = api.node.replica().view()  # a deploy token's part of the state has no volumes
         is_visible = token is None or token.is_read_only or narrowed(token, whole).covers(name)
-        is_visible |= token is not None and token.may_copy(name)  # its previews need those images
-        return json_response(stacks.images_json(whole if is_visible else state, name))
+        shown = stacks.images_json(whole if is_visible else state, name)
+        source = request.query.get("data-from", "")
+        if source and (token is None or token.may_copy(source)):
+            shown["Databases"] += stacks.copied_databases_json(whole, source, name)
+        return json_response(shown)
     if strict_flag(request.query, "try"):
         abilities: dict[str, int] = {"CanTry": api.caller.sees_values}
         abilities |= {"CanTakeFiles": True, "CanPreview": True}  # The client of 0.7.0 reads this.

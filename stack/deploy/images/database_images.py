@@ -38,12 +38,6 @@ class DatabaseImages:
         return (one for one in self._records if full_image(one["Image"].partition("@")[0]) == tag)
 
 
-def as_of_preview(records: Iterable[Json], source: str, preview: str) -> Iterator[Json]:
-    """Yield the databases of a stack under the names that they have in a preview of its data."""
-    for record in records:
-        yield {**record, "Service": preview + record["Service"].removeprefix(source), "Volumes": ()}
-
-
 def _kinship(spec: Json, record: Json) -> tuple[bool, bool]:
     """Return whether a service has the name of a database, and whether it writes to its volumes."""
     has_name = record["Service"] == spec["Name"]

@@ -59,8 +59,9 @@ async def test_a_preview_gets_the_image_that_fits_the_data_of_its_database(
     await shop(*dry_run, code=10, file=file)
     assert f"postgres:16@sha256:{'1' * 8}" in shop.out
 
-    path = "/stacks/shop?images=true"
+    path = "/stacks/shop-new?images=true&data-from=shop"
     assert served not in str(await ci.api("GET", path))
     allowed = replace(find_token(shop.state, "ci"), allowed=("data-from=shop",))
     await shop.node.store().update(lambda tx: tx.update(allowed))
     assert served in str(await ci.api("GET", path))
+    await ci(*DRY_RUN, "shop", "shop-new", code=10, file=file)
