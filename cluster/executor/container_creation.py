@@ -17,6 +17,7 @@ from cluster.executor.node_parts import NodeParts
 from cluster.executor.payloads.create_payload import CLUSTER_LABEL
 from cluster.executor.payloads.front_payload import needs_ports, with_ports
 from cluster.executor.payloads.host_address import with_host_address
+from cluster.executor.volumes.node_volumes import check_needed
 from cluster.model.images.registry_login import RegistryAuth
 from cluster.model.networks.network_view import SHORT_ID
 from cluster.model.tasks.hooks import extensions_of
@@ -84,6 +85,7 @@ class ContainerCreation:
         payload = await self._node.databases.mounted(self._task, self._node.source, payload)
         payload = await with_host_name(self._engine, self._task, node, payload)
         payload = with_host_address(payload, self._task)
+        await check_needed(self._engine, self._task, payload)  # last, as a pull may take minutes
         container_id = await self._create_named(payload, api_version)
         await self._node.slots.note_made(self._task, payload)
         self._monitor.record_created(self._task.id, container_id, payload.get("Hostname", ""))

@@ -23,6 +23,7 @@ from cluster.locality.exchanges import BEING_RESTORED, unfinished_volumes
 from cluster.locality.place import AllowedNodes, common_place, condition_of
 from cluster.locality.restored import doubt_about
 from cluster.locality.storage import Use, elsewhere_in, uses_of
+from cluster.locality.vanished import may_begin_empty
 from cluster.model.ids import NodeId, ServiceId
 from cluster.model.nodes.constraint import node_fits
 from cluster.model.nodes.node import Node
@@ -191,7 +192,7 @@ class VolumePlaces:
         node = self._state.node(home.node_id)
         if node is None:
             return AllowedNodes(refusal=_removed(name, home.node_name), lost=name)
-        may_be_missing = home.may_create or home.content == "given"
+        may_be_missing = may_begin_empty(self._state, name, home)
         if not may_be_missing and node.status.state == "ready" and _lacks(node, name):
             return AllowedNodes(
                 refusal=f"volume {name} was on {node.shown_name} and is missing there: restore it, "

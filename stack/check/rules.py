@@ -63,7 +63,7 @@ RULES = (
     *FILE_RULES,
 )
 
-_RETIRED = frozenset({"volume-external", "volume-replicas"})
+_RETIRED = frozenset({"volume-anonymous", "volume-external", "volume-replicas"})
 """The IDs of rules that the managers' guard has replaced, which pipelines may still ignore."""
 
 _MARK = re.compile(r":(\d+)(?::(\d+))?: ")

@@ -238,21 +238,6 @@ def _only_of_cron_jobs(project: Project) -> set[str]:
     return of_cron_jobs - of_others
 
 
-@RULES.add(
-    "volume-anonymous",
-    Severity.NOTE,
-    "Volume without a name",
-    "An anonymous volume outlasts updates and restarts. But a service without other storage starts "
-    "with an empty one when it moves to another node.",
-    "name the volume if its data matters, or use tmpfs if it does not",
-)
-def _volume_anonymous(project: Project) -> Found:
-    for _, mount, source in _mounts(project, "volume"):
-        if not source:
-            text = f"the volume at {mount.text('target')} has no name: it has no backups of its own"
-            yield mount.place, text
-
-
 @RULES.add_for_services(
     "volume-above-data",
     Severity.NOTE,

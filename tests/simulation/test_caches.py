@@ -1,4 +1,4 @@
-"""A service with only anonymous volumes comes back from its backup, where it would start empty."""
+"""A cache comes back from its backup, where it would start empty. Other anonymous data waits."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -14,9 +14,9 @@ from tests.simulation.data_simulation import DataSimulation
 
 
 @contextmanager
-def backed_up(*mounts: str) -> Iterator[tuple[DataCluster, Host]]:
+def backed_up(*mounts: str, image: str = "redis") -> Iterator[tuple[DataCluster, Host]]:
     """Yield a cluster with one service under the stack's block, and the host of that service."""
-    scenario = Scenario({"cache": mounts}, (), has_git=False, has_block=True)
+    scenario = Scenario({image: mounts}, (), has_git=False, has_block=True)
     simulation = DataSimulation(scenario)
     cluster = simulation.cluster
     with cluster.running():
@@ -49,6 +49,27 @@ def test_a_cache_returns_with_its_data(is_removed: bool) -> None:
         if is_removed:
             assert cluster.type(["node", "rm", host.node_id])[0] == 0
         cluster.run_for(15 if is_removed else 70)
+        [other] = busy_hosts(cluster)
+        assert content <= cluster.ledger.disks[other.name].data[name]
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_a_database_goes_back_to_its_backup_only_when_a_person_says_so(is_removed: bool) -> None:
+    with backed_up("VOLUME", image="postgres") as (cluster, host):
+        [(name, content)] = cluster.ledger.disks[host.name].data.items()
+        forecast = LossForecast(cluster.state, cluster.clock.now())
+        effects = forecast.effects(cluster.state.node(host.node_id), has_images=False)
+        assert [one.outcome for one in effects if one.kind == "service"] == ["stops"]
+        lose(cluster, host)
+        cluster.run_for(40)
+        if is_removed:
+            assert cluster.type(["node", "rm", "--force", host.node_id])[0] == 0
+        cluster.run_for(200)
+        assert not busy_hosts(cluster)
+        [waiting] = (task for task in cluster.state.tasks if task.is_active)
+        assert f"`stack backup restore {name}` restores it" in waiting.status.error
+        assert cluster.type(["backup", "restore", "--yes", name])[0] == 0
+        cluster.run_for(15)
         [other] = busy_hosts(cluster)
         assert content <= cluster.ledger.disks[other.name].data[name]
 

@@ -217,8 +217,15 @@ def test_a_volume_of_each_node_starts_empty_only_with_consent(site: Site) -> Non
     assert site.new.running()
 
 
-def test_an_anonymous_volume_without_backups_starts_empty_only_with_consent(site: Site) -> None:
-    site.deploy("/cache")
+def test_an_anonymous_volume_without_backups_is_waited_for(site: Site) -> None:
+    site.deploy("/rows")
+    site.lose("h2")
+    assert "shop_db waits for volume shop_db.1-rows-" in site.stack(f"{REPLACE} --yes", code=1)
+    assert not site.new.running()
+
+
+def test_a_cache_without_backups_starts_empty_only_with_consent(site: Site) -> None:
+    site.deploy("/var/cache/pages")
     site.lose("h2")
     assert "start empty" in site.stack(REPLACE, code=2)
     site.stack(f"{REPLACE} --yes")

@@ -4,6 +4,7 @@ from typing import Final, Literal, NamedTuple
 
 from cluster.features.backups.rules.groups import below_dumps, volumes_in
 from cluster.features.backups.rules.offsite import groups_with
+from cluster.locality.caches import is_cache
 from cluster.locality.homes import homes_of
 from cluster.locality.storage import StorageGroup, Use, storage_map, uses_of
 from cluster.model.stack import stack_of
@@ -19,7 +20,7 @@ OFFSITE_ADVICE: Final = (
 
 GapKind = Literal["forgotten", "declined", "disposable", "host path"]
 """Why storage has no snapshots. Its services can go on without what is "disposable": files of the
-project, or anonymous volumes where they have no other data."""
+project, or caches where they have no other data."""
 
 
 class OffsiteGap(NamedTuple):
@@ -84,7 +85,8 @@ def _gap_of(state: ClusterState, group: StorageGroup, name: str, stack: str) -> 
     if all(map(is_unwritten, own)):
         return OffsiteGap(name, stack, "disposable", has_data=False)
     written = [use for use in uses if not is_unwritten(use)]
-    if all(use.is_anonymous and not policy_of(use.mount).is_wanted for use in written):
+    is_wanted = any(policy_of(use.mount).is_wanted for use in written)
+    if not is_wanted and all(is_cache(state, use.storage.name) for use in written):
         return OffsiteGap(name, stack, "disposable")
     is_declined = any(policy_of(use.mount).offsite is False for use in own)
     return OffsiteGap(name, stack, "declined" if is_declined else "forgotten")

@@ -181,3 +181,4 @@ def test_a_rule_that_the_guard_has_replaced_may_still_be_ignored(tmp_path: Path)
     file = tmp_path / "compose.yml"
     file.write_text("services: {web: {image: 'nginx:1'}}")
     assert run(["check", "--ignore", "volume-external", str(file)]) == 0
+    assert run(["check", "--ignore", "volume-anonymous", str(file)]) == 0

@@ -107,7 +107,6 @@ FOUND = [  # rule, file, line
     ("storage-group", pair("/srv/up:/d"), 4),
     ("storage-apart", pair("data:/d", on("node.hostname == a"), on("node.hostname == b")), 6),
     ("storage-apart", pair("data:/d", on("node.role == manager"), on("node.role != Manager")), 6),
-    ("volume-anonymous", web("volumes: [/var/lib/x]"), 4),
     ("volume-above-data", mounted_in("postgres:17-alpine", "data:/var/lib/postgresql"), 4),
     ("volume-above-data", mounted_in("docker.io/library/postgres:9.6", "./db:/var/lib/postgresql/"), 4),
     ("volume-above-data", mounted_in("mongo", "data:/data"), 4),

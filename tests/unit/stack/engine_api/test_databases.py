@@ -4,7 +4,7 @@ import shlex
 
 import pytest
 
-from stack.engine_api.databases import has_database_files, is_database
+from stack.engine_api.databases import has_database_files, is_cache, is_database
 
 
 @pytest.mark.parametrize(
@@ -107,3 +107,22 @@ def test_a_server_in_an_image_of_another_name_is_known_by_its_command() -> None:
 )
 def test_the_files_of_a_server(names: str, is_of_server: bool) -> None:
     assert has_database_files(names.split()) == is_of_server
+
+
+@pytest.mark.parametrize(
+    ("image", "command", "expected"),
+    [
+        ("docker.io/library/redis:7-alpine@sha256:00", "", True),
+        ("bitnami/valkey:8", "--appendonly yes", True),
+        ("docker.dragonflydb.io/dragonflydb/dragonfly", "", True),
+        ("memcached", "", True),
+        ("shop/sessions", "sh -c 'mkdir -p /data; exec redis-server'", True),
+        ("shop/all-in-one", "sh -c 'redis-server & exec app'", False),
+        ("shop/redis-backup", "", False),
+        ("bitnami/redis-cluster", "", False),
+        ("apache/kvrocks", "", False),
+        ("postgres", "", False),
+    ],
+)
+def test_only_redis_and_its_kin_are_caches(image: str, command: str, *, expected: bool) -> None:
+    assert is_cache(image, shlex.split(command)) == expected

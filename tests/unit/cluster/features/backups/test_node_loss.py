@@ -234,11 +234,17 @@ async def test_files_of_the_project_are_made_anew_until_a_container_writes_to_th
     assert outcomes(site) == {"shop_web": "stops", "./conf": "lost"}
 
 
-async def test_a_service_leaves_its_anonymous_volume_after_a_while() -> None:
+async def test_a_service_leaves_its_cache_after_a_while() -> None:
+    site = site_of(service("db", image=PINNED))
+    await site.report(anonymous("/var/cache/pages"))
+    assert sorted(outcomes(site).values()) == ["lost", "moves"]
+    assert "after 90 seconds, and with an empty cache" in forecast(site)["shop_db"].text
+
+
+async def test_a_service_waits_for_its_anonymous_data() -> None:
     site = site_of(service("db", image=PINNED))
     await site.report(anonymous())
-    assert sorted(outcomes(site).values()) == ["lost", "moves"]
-    assert "after 90 seconds, and without the data" in forecast(site)["shop_db"].text
+    assert sorted(outcomes(site).values()) == ["lost", "stops"]
 
 
 def test_replicas_go_on_but_lose_the_data_of_their_own_volume() -> None:

@@ -184,26 +184,33 @@ async def test_data_in_an_anonymous_volume_of_the_engine_is_not_green() -> None:
     assert site.listed()["IsEnough"] is False
 
 
-async def test_services_without_other_storage_share_one_note_before_and_after_the_loss() -> None:
+async def test_the_note_about_missing_backups_names_anonymous_data() -> None:
+    site = Site(service("db"))
+    await site.report(anonymous("/rows", "shop_db"))
+    [note] = volume_findings(site.state)
+    assert "lost with their node: the anonymous volume at /rows of shop_db (shop_db.1-" in note.text
+
+
+async def test_services_with_only_a_cache_share_one_note_before_and_after_the_loss() -> None:
     names = [f"web{number}" for number in range(7)]
     site = Site(*map(service, names))
-    volumes = [anonymous("/cache", f"shop_{name}") for name in names]
+    volumes = [anonymous("/tmp", f"shop_{name}") for name in names]
     await site.report(*volumes)
     [before] = volume_findings(site.state)
-    assert "if their node is lost: /cache of shop_web0, /cache of shop_web1" in before.text
+    assert "if their node is lost: /tmp of shop_web0, /tmp of shop_web1" in before.text
     assert before.text.endswith("and 2 more")
     site.mark("down")
     for one in volumes:
         site.store.put(with_left(site.state.cluster, one.name, NodeId("a"), "a", site.clock.now()))
     [meanwhile] = volume_findings(site.state)
-    assert (meanwhile.node, meanwhile.text.count("/cache of")) == ("a", 5)
+    assert (meanwhile.node, meanwhile.text.count("/tmp of")) == ("a", 5)
     site.mark("ready")
     site.record(left_volumes=())
     aside = (NodeVolume(name=f"{v.name}-aside", labels={ASIDE_LABEL: v.name}) for v in volumes)
     site.change("a", volumes=tuple(aside))
     site.change("b", volumes=tuple(replace(one, content="empty") for one in volumes))
     [afterwards] = site.findings()
-    assert f"/cache of shop_web0 in {volumes[0].name}-aside" in afterwards.text
+    assert f"/tmp of shop_web0 in {volumes[0].name}-aside" in afterwards.text
 
 
 def test_a_directory_that_was_set_aside_is_named() -> None:
