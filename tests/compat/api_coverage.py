@@ -221,6 +221,7 @@ _VOLUMES = (
     "unit/cluster/features/volumes/test_routes.py::test_volumes_are_listed_filtered_and_forgotten"
 )
 _TOKENS = "unit/cluster/api/serving/test_token_access.py::test_an_invalid_or_removed_token_gets_status_401"
+_TRIALS = "unit/cluster/api/routes/test_trials.py::test_a_trial_needs_the_permission_of_its_action"
 _ACTIONS = "unit/cluster/api/test_viewers.py::test_scaling_and_restarting_from_the_dashboard_keep_variables"
 _RENEWED = (
     "e2e/hosts/test_expired_certificates.py"
@@ -349,6 +350,9 @@ OWN_OPERATIONS: dict[str, str] = {
     "GET /ui/session": "unit/cluster/api/test_dashboard.py::test_a_user_of_the_socket_has_a_session_without_signing_in",
     "GET /metrics": "unit/cluster/api/test_metrics.py::test_a_manager_shows_the_cluster_and_its_engine",
     "POST /stackyard/services/{id}/scale": _ACTIONS,
+    "POST /stackyard/services/{id}/scale/try": _TRIALS,
+    "POST /stackyard/services/{id}/rollback/try": _TRIALS,
+    "POST /stacks/{name}/rollback/try": _TRIALS,
     "POST /stackyard/services/{id}/restart": _ACTIONS,
     "POST /stackyard/tasks/stop-timeout": "unit/cluster/api/test_stop_timeouts.py::test_the_time_reaches_the_node_only_with_the_order_to_stop",
     "POST /stackyard/images/remove": "e2e/compose/test_compose_options.py::test_pull_chooses_the_image_and_rmi_removes_it",

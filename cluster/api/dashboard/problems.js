@@ -167,6 +167,8 @@ function conditionOfTasks(service, tasks, now) {
   if (isStopped) return { kind: "warn", what: ROLLOUTS[state], task: last };
   if (service.isCompleted || !service.wanted) return { kind: "ok", what: "" };
   const task = recent?.isFinished && now - recent.at >= RECOVERED_MS ? null : recent;
+  // All replicas still run, as while a drain copies their data.
+  if (task?.state === "pending") return { kind: "warn", what: "runs, but its replacement waits", task };
   if (state === "rollback_completed" && now - service.rollout.completedAt < LATELY_MS) {
     return { kind: "warn", what: "running; its last update was rolled back", task, earlier: recent };
   }

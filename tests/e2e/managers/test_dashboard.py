@@ -22,7 +22,7 @@ from tools.lab.manager_group import MANAGERS, WORKERS, ManagerGroup, healed
 from tools.support.browser import WIDE, WatchedPage, chromium, opened
 from tools.support.certificates import TestAuthority
 from tools.support.dashboard_server import dashboard_address
-from tools.workloads.real_databases import PGDATA, PSQL, postgres
+from tools.workloads.real_databases import PGDATA, POSTGRES_IMAGE, PSQL, postgres
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser, Locator, Route
@@ -430,14 +430,14 @@ def test_a_number_cannot_be_confirmed_before_its_own_trial_is_shown(shop: Shop, 
 
 @dataclass
 class Asked:
-    """The stack `asked`, which has written all its data on `host`."""
+    """The stacks `asked` and `loose`, which have written all their data on `host`."""
 
     group: ManagerGroup
     host: int
 
     def run(self, service: str, script: str) -> str:
         """Run a script in the only container of a service, once that runs."""
-        [container] = self.group.wait_running(f"asked_{service}", 1)
+        [container] = self.group.wait_running(service, 1)
         return self.run_in(container, script)
 
     def run_in(self, container: Container, script: str) -> str:
@@ -448,26 +448,36 @@ class Asked:
 
 @pytest.fixture(scope="module")
 def asked(shop: Shop) -> Iterator[Asked]:
-    """PostgreSQL on a path that two nodes have, and services on an anonymous and a named volume."""
+    """PostgreSQL on a path that two nodes have, and services on a named and an anonymous volume.
+
+    The last is in a stack of its own, as anonymous data stays with the other data of its stack.
+    """
     group = shop.group
     host = WORKERS[0]
     group.lab.load_images(host, image_archive("guestbook"))
+    group.lab.engine(host, "POST", f"/images/{POSTGRES_IMAGE}/tag?repo=stackyard/postgres&tag=1")
     for one in WORKERS:
         group.lab.enter(one, "mkdir", "-p", "/srv/asked")
     services = {
-        "db": postgres(f"/srv/asked:{PGDATA}"),
-        "notes": {**lean(**QUICK), "volumes": ["/data"]},
+        "db": {**postgres(f"/srv/asked:{PGDATA}"), "image": "stackyard/postgres:1"},
         "files": {**lean(**QUICK), "volumes": ["files:/data"]},
     }
     file = group.compose_file({"services": services, "volumes": {"files": {}}})
     with paused(group, [one for one in (*MANAGERS, *WORKERS) if one != host]):
         group.stack("deploy", "--stable", "0", "--resolve-image", "never", "-c", file, "asked")
+        group.deploy("loose", {"notes": {**lean(**QUICK), "volumes": ["/data"]}})
     made = Asked(group, host)
-    for service in ("notes", "files"):
+    for service in ("loose_notes", "asked_files"):
         made.run(service, "echo kept > /data/note")
-    wait_for("the record", lambda: "asked_notes" in group.stack("volume", "ls").stdout)
+    trial = "/stackyard/services/loose_notes/scale/try"
+    wait_for(
+        "the report of the write", lambda: group.api("POST", trial, {"Replicas": 2})["Warnings"]
+    )
     yield made
-    group.stack("rm", "--volumes", "--yes", "asked")
+    group.stack("rm", "asked", "loose")
+    volumes = {one["Name"] for one in group.api("GET", "/stackyard/volumes")["Volumes"]}
+    own = (name for name in volumes if name.startswith(("asked_", "loose_")))
+    group.stack("volume", "rm", "--yes", *own)
     for one in WORKERS:
         group.lab.enter(one, "rm", "-rf", "/srv/asked")
 
@@ -477,26 +487,26 @@ def test_scaling_shows_its_refusal_its_warning_and_the_place_of_the_data_first(
 ) -> None:
     group = shop.group
     table = f"{PSQL} -c 'create table items as select generate_series(1, 100)' -c 'select 1'"
-    wait_for("PostgreSQL to serve", lambda: asked.run("db", table))
+    wait_for("PostgreSQL to serve", lambda: asked.run("asked_db", table))
     warning = "start without what it has written to /data"
     audited = group.api("GET", "/stackyard/audit?limit=1")
-    with group.unchanged("asked_db", "asked_notes", "asked_files"):
+    with group.unchanged("asked_db", "loose_notes", "asked_files"):
         view.go(shop.service("asked_db"), "1 of 1")
         view.is_refused("Scale", replicas="2", because="--accept /srv/asked")
         view.go(shop.service("asked_files"), "1 of 1")
         place = f"run on h{asked.host}, because their data is there: volume asked_files"
         view.ask("Scale", place, replicas="2")
         view.cancel()
-        view.go(shop.service("asked_notes"), "1 of 1")
+        view.go(shop.service("loose_notes"), "1 of 1")
         view.ask("Scale", warning, replicas="2")
         view.cancel()
     assert group.api("GET", "/stackyard/audit?limit=1") == audited
-    assert asked.run("db", f"{PSQL} -c 'select count(*) from items'") == "100"
+    assert asked.run("asked_db", f"{PSQL} -c 'select count(*) from items'") == "100"
 
     view.act("Scale", replicas="2", shows=[warning], said="now wants 2 tasks")
     assert warning not in view.watched.page.locator(".toasts").inner_text()
-    group.wait_running("asked_notes", 2)
-    view.act("Scale", replicas="1", shows=["asked_notes.2 stops"], said="now wants 1 task")
+    group.wait_running("loose_notes", 2)
+    view.act("Scale", replicas="1", shows=["loose_notes.2 stops"], said="now wants 1 task")
     assert view.watched.wrong == []
 
 
@@ -520,7 +530,8 @@ def test_a_rollback_shows_the_volume_that_changes_first(shop: Shop, view: View) 
         trial = "/stackyard/services/swap_app/rollback/try"
         wait_for("the report of the write", lambda: group.api("POST", trial)["Refusals"])
         view.is_refused("Roll back to this", because="which stays in volume swap_new")
-    group.stack("rm", "--volumes", "--yes", "swap")
+    group.stack("rm", "swap")
+    group.stack("volume", "rm", "--yes", "swap_old", "swap_new")
 
 
 def test_a_drain_names_what_stops_and_moves_and_takes_anonymous_data_along(
@@ -528,29 +539,46 @@ def test_a_drain_names_what_stops_and_moves_and_takes_anonymous_data_along(
 ) -> None:
     group = shop.group
     name = f"h{asked.host}"
-    [before] = group.wait_running("asked_notes", 1)
+    [before] = group.wait_running("loose_notes", 1)
     view.go(shop.node(asked.host), name)
-    question = view.ask("Drain", "asked_notes")
-    row = question.locator("li[data-name=asked_notes]").inner_text()
+    question = view.ask("Drain", "loose_notes")
+    row = question.locator("li[data-name=loose_notes]").inner_text()
     assert "moves with data" in row
-    assert "volume asked_notes" in row
+    assert "anonymous volume at /data" in row
     for service, data in (("db", "/srv/asked"), ("files", "volume asked_files")):
         row = question.locator(f"li[data-name=asked_{service}]").inner_text()
         assert ("stops" in row, data in row) == (True, True)
     view.cancel()
     assert group.node_of(asked.host)["Spec"]["Availability"] == "active"
 
-    view.act("Drain", shows=["moves with data"], said=f"{name} is drained")
     try:
-        view.go("", "Overview")
-        [moved] = group.wait_running("asked_notes", 1, without=[before.id])
+        with stalled(group, asked.host):  # so that the move is still under way
+            view.act("Drain", shows=["moves with data"], said=f"{name} is drained")
+            view.go("", f"the drain of {name} moves volume loose_notes")
+            problems = view.watched.page.locator(".problems li")
+            problems.filter(has_text="loose_notes.1 runs, but its replacement waits").wait_for()
+            for service in ("db", "files"):
+                down = problems.filter(has_text=f"asked_{service} is down")
+                down.filter(has_text=f"{name}, which is drained").wait_for()
+        [moved] = group.wait_running("loose_notes", 1, without=[before.id])
         assert moved.host != asked.host
         assert asked.run_in(moved, "cat /data/note") == "kept"
     finally:
         view.go(shop.node(asked.host), name)
         view.act("Activate", said=f"{name} is active")
-    assert asked.run("files", "cat /data/note") == "kept"
+    assert asked.run("asked_files", "cat /data/note") == "kept"
     assert view.watched.wrong == []
+
+
+@contextmanager
+def stalled(group: ManagerGroup, host: int) -> Iterator[None]:
+    """Keep a node from doing anything, while it still counts as ready."""
+    with group.long_heartbeats():
+        group.lab.freeze(host)
+        try:
+            yield
+        finally:
+            group.lab.thaw(host)
 
 
 def test_a_cron_job_shows_its_runs_and_is_run_by_a_button(shop: Shop, view: View) -> None:

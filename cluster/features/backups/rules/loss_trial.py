@@ -1,27 +1,21 @@
 """Plays the loss or drain of a node through on a copy of the state, with the leader's reconcilers.
 
-So a forecast follows every rule of the orchestrator, the allocator and the scheduler, and the tasks
-compete for room as they would. `node_loss` and `node_drain` put the result into words. No agent
-takes part: a task counts as placed once it has a node.
+`cluster.commands.reconcilers` does what the leader would. `node_loss` and `node_drain` put the
+result into words.
 """
 
 from collections.abc import Sequence
-from itertools import count
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from cluster.allocator.allocate import NEW_TASKS, Allocator
-from cluster.locality.renewal import REBOOT_NS
-from cluster.model.meta import Meta
+from cluster.commands.reconcilers import Reconcilers
 from cluster.model.nodes.node import Node
 from cluster.model.tasks.task import TaskStatus
 from cluster.model.tasks.task_state import TaskState
-from cluster.model.units import Timestamp, after
-from cluster.orchestrator.replicated_services import ReplicatedServices
+from cluster.model.units import Timestamp
 from cluster.raft.quorum import majority
-from cluster.scheduler.schedule import PENDING_TASKS, Scheduler
-from cluster.store.change import Change, ChangePlan, Created, Deleted, Updated
+from cluster.store.change import Updated
 from cluster.store.state import ClusterState
 
 
@@ -58,8 +52,7 @@ class LossTrials:
     def __init__(self, state: ClusterState, now: Timestamp) -> None:
         self._state = state
         self._now = now
-        self._scheduler = Scheduler()
-        self._numbers = count()
+        self._reconcilers = Reconcilers(now)
 
     def lose(self, node: Node) -> Trial:
         """Return what follows if a node goes down now, and stays down."""
@@ -71,7 +64,7 @@ class LossTrials:
         state = self._state.apply([loss])
         if not managers.have_majority:
             return Trial(node, managers, state)
-        return Trial(node, managers, self._settled(state, loss))
+        return Trial(node, managers, self._reconcilers.follow(state, [loss]))
 
     def empty(self, node: Node) -> ClusterState:
         """Return the state once the tasks of a node, which must be drained in it, have ended."""
@@ -83,26 +76,4 @@ class LossTrials:
             replace(task, desired_state=max(task.desired_state, TaskState.SHUTDOWN), status=ended)
             for task in tasks
         ]
-        return self._settled(self._state.apply([*map(Updated, ends)]), Updated(node))
-
-    def _settled(self, state: ClusterState, of_node: Change) -> ClusterState:
-        """Let the reconcilers replace the tasks of a node that has changed."""
-        services = ReplicatedServices()
-        for key in services.keys_of(of_node, state):
-            state = self._after(state, services.reconcile(state, key, self._now, self._new_id))
-        state = self._after(state, Allocator().reconcile(state, NEW_TASKS, self._now, self._new_id))
-        for moment in (self._now, after(self._now, REBOOT_NS)):  # some tasks wait for a reboot
-            plan = self._scheduler.reconcile(state, PENDING_TASKS, moment, self._new_id)
-            state = self._after(state, plan)
-            if plan.wake_at is None:
-                break
-        return state
-
-    def _new_id(self) -> str:
-        return f"trial{next(self._numbers):020}"
-
-    def _after(self, state: ClusterState, plan: ChangePlan) -> ClusterState:
-        meta = Meta(created_at=self._now, updated_at=self._now)
-        changes: list[Change] = [*map(Deleted, plan.delete), *map(Updated, plan.update)]
-        changes += (Created(replace(item, meta=meta)) for item in plan.create)
-        return state.apply(changes)
+        return self._reconcilers.follow(self._state.apply([*map(Updated, ends)]), [Updated(node)])

@@ -178,7 +178,7 @@ const task = (id, serviceId, state, minutesAgo, error = "") =>
     ServiceID: serviceId,
     Slot: 1,
     NodeID: "n1",
-    DesiredState: ["running", "starting"].includes(state) ? "running" : "shutdown",
+    DesiredState: ["running", "starting", "pending"].includes(state) ? "running" : "shutdown",
     Status: { State: state, Cause: error, Timestamp: new Date(NOW - minutesAgo * 60_000).toISOString() },
     Spec: { ContainerSpec: { Image: "web:1", Env: ["PASSWORD=hush"] } },
   });
@@ -239,6 +239,9 @@ test("what has completed, starts, or runs after a rollback is no alarm", () => {
   assert.deepEqual(said(slow, task("t3", "slow", "starting", 0)), ["busy", "", undefined]);
   assert.deepEqual(said(slow, starts), ["busy", "starting", starts.error]);
   assert.deepEqual(said(slow, starts, task("t4", "slow", "failed", 1, "unhealthy")), ["bad", "is down", "unhealthy"]);
+
+  const next = task("t6", "moving", "pending", 0, "the drain of h2 moves volume notes to another node");
+  assert.deepEqual(said(service("moving", 1, 1), task("t5", "moving", "running", 9), next), ["warn", "runs, but its replacement waits", next.error]);
 
   const back = (CompletedAt) => service("back", 1, 1, { UpdateStatus: { State: "rollback_completed", CompletedAt } });
   assert.deepEqual(said(back("2026-01-02T11:50:00Z")), ["warn", "running; its last update was rolled back", undefined]);
