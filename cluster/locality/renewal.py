@@ -66,10 +66,11 @@ def is_renewable(state: ClusterState, name: str) -> bool:
     home = _settled_home(state, name)
     if home is None or state.cluster is None:
         return False
-    content = _content(state, name, home)
     if name in state.cluster.anonymous_volumes:
-        return content in UNWRITTEN
-    if content != "given" or any(one.failover_after_s for one in policies_for(state, name)):
+        return home.content in UNWRITTEN  # after a restore it has none until the next report
+    if _content(state, name, home) != "given":
+        return False
+    if any(one.failover_after_s for one in policies_for(state, name)):
         return False
     services = storage_map(state).group_of(Storage("volume", name)).services
     return any(brings_files(service, name) for service in services)
@@ -236,6 +237,8 @@ def _settled_home(state: ClusterState, name: str) -> VolumeHome | None:
 
 def _content(state: ClusterState, name: str, home: VolumeHome) -> str:
     """Return a volume's last reported content. A new home has none until the next report."""
+    if home.content == "written":  # after a move, the last report may be from before its arrival
+        return home.content
     node = state.node(home.node_id)
     reported = node.volumes or () if node is not None and not node.is_unreported else ()
     return next((one.content for one in reported if one.name == name), home.content)

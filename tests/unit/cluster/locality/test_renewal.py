@@ -3,9 +3,10 @@
 import pytest
 from msgspec.structs import replace
 
-from cluster.locality.homes import homes_of, use_volume
+from cluster.locality.homes import begin_transfer, homes_of, release_volume, use_volume
 from cluster.locality.renewal import is_renewable
 from cluster.model.tasks.task_state import TaskState
+from cluster.model.volumes.volume import VolumeHold
 from cluster.orchestrator.node_removal import drop_node
 from cluster.orchestrator.restored_state import begin_restored
 from cluster.store.transaction import Transaction
@@ -99,6 +100,16 @@ def test_a_write_that_is_reported_during_the_stop_wins() -> None:
     model.run_for(60)
     assert "`stack volume move conf NODE`" in model.why("proxy")
     assert (model.home("conf"), model.left()) == ("a", [])
+
+
+def test_data_that_has_just_moved_is_not_judged_by_an_earlier_report_of_its_new_node() -> None:
+    model = with_proxy("written")
+    hold = VolumeHold(id="move", reason="is being moved", node_id=model.node("a").id)
+    model.do(lambda tx: begin_transfer(tx, "conf", model.node("a"), model.node("b"), hold))
+    model.report("b", having("conf", "given"))
+    model.do(lambda tx: release_volume(tx, "conf", hold.id, model.node("b")))
+    model.lose("b")
+    assert (model.where("proxy"), model.home("conf"), model.left()) == ("", "b", [])
 
 
 def test_a_group_waits_for_its_data_and_then_follows_it() -> None:
