@@ -1,8 +1,9 @@
 """Says which anonymous volumes leave a node that is drained, whichever client has drained it.
 
-`cluster.features.volumes.leader.drain_moves` moves them. Until then `slot_reconciler` lets their
-tasks run, so that most data is copied before a service stops, and the scheduler lets the next tasks
-wait. After a failed move the tasks stop, as the node is to be emptied, and await another attempt.
+`cluster.features.volumes.leader.drain_moves` moves them, and the scheduler lets their next tasks
+wait for that. `cluster.orchestrator.drain_order` keeps the present tasks running meanwhile, so that
+most data is copied before a service stops. After a failed move they stop, as the node is to be
+emptied, and await another attempt.
 
 A group is the storage that must be on one node, with the services that need it (`storage`). A
 volume's home is the node with its data.
@@ -14,6 +15,7 @@ from cluster.locality.place import AllowedNodes
 from cluster.locality.places import suits
 from cluster.locality.renewal import has_data_on, is_renewable, stays_with_stack
 from cluster.locality.storage import Storage, storage_map
+from cluster.model.ids import NodeId
 from cluster.model.nodes.node import Node
 from cluster.model.volumes.volume import VolumeHome
 from cluster.store.state import ClusterState
@@ -24,10 +26,17 @@ def leaving_volumes(state: ClusterState) -> dict[str, VolumeHome]:
     return _leaving(state, state.cluster.anonymous_volumes if state.cluster is not None else ())
 
 
-def awaits_move(state: ClusterState, needs: Iterable[Storage]) -> bool:
-    """Whether the storage of a task is about to leave a drained node, and no move has failed."""
-    homes = _leaving(state, _volumes_with(state, needs)).values()
-    return bool(homes) and not any(home.move_error for home in homes)
+def is_leaving(state: ClusterState, name: str) -> bool:
+    """Whether a volume is to leave a drained node."""
+    return bool(_leaving(state, [name]))
+
+
+def moving_from(state: ClusterState, node_id: NodeId) -> list[str]:
+    """Return the volumes that are to leave a node, without the groups whose move has failed."""
+    homes = leaving_volumes(state)
+    failed = (Storage("volume", name) for name, home in homes.items() if home.move_error)
+    stuck = _volumes_with(state, failed)
+    return [name for name, home in homes.items() if home.node_id == node_id and name not in stuck]
 
 
 def wait_for_move(state: ClusterState, needs: Iterable[Storage]) -> AllowedNodes | None:

@@ -16,9 +16,9 @@ A task with a volume or a writable path of its own is always replaced stop-first
 is shared.
 
 So an image that cannot be pulled never costs a running task. A task on a drained node is shut down
-even if its replacement failed or finds no node, as the node is to be emptied, unless the leader is
-moving its data (`cluster.locality.drains`). While an update is paused an outdated task that runs
-stays, and a replacement that was under way is removed.
+even if its replacement failed or finds no node, as the node is to be emptied, in the order of
+`drain_order`. While an update is paused an outdated task that runs stays, and a replacement that
+was under way is removed.
 
 A task that is lost with its node is shut down and replaced at once; `node_return` takes that back
 if the node returns first. `rolling_update` decides when an outdated task that runs is replaced.
@@ -30,7 +30,6 @@ from functools import cached_property
 from msgspec.structs import replace
 
 from cluster.locality.anonymous import has_written
-from cluster.locality.drains import awaits_move
 from cluster.locality.task_places import TaskPlaces
 from cluster.model.ids import NewId, NodeId, TaskId
 from cluster.model.meta import Meta
@@ -362,11 +361,8 @@ class SlotReconciler:
         if finds_no_node and old.is_restarted and old.status.failed_check is not None:
             return True  # the unhealthy task may hold the only place
         if finds_no_node and self.is_on_drained_node(old):
-            needs = self._places.needs_of(old)
-            if awaits_move(self.state, needs):
-                return False  # the move stops it, once most of its data is copied
             # all tasks that storage keeps on the node stop, whatever their order
-            must_stop = not is_start_first or bool(needs)
+            must_stop = not is_start_first or bool(self._places.needs_of(old))
             return must_stop and self._have_dependents_left(old, replacement.meta.created_at)
         if is_start_first:
             is_no_better = replacement.status.awaits_ports and bool(old.status.closed_ports)
@@ -377,7 +373,7 @@ class SlotReconciler:
 
     def _have_dependents_left(self, old: Task, began_at: Timestamp) -> bool:
         """Whether a drained node no longer needs a task; if not, the limit joins `wake_times`."""
-        deadline = drain_order.needed_until(self.state, old, began_at)
+        deadline = drain_order.needed_until(self.state, old, began_at, self.now)
         if deadline > self.now:
             self.wake_times.append(deadline)
         return deadline <= self.now

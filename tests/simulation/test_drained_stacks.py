@@ -216,6 +216,11 @@ def test_a_failed_move_says_why_and_is_tried_again_ever_more_rarely(monkeypatch)
         assert has_left_with_its_data(cluster, before)
 
 
+def test_the_warning_about_a_path_says_how_to_run_its_service_elsewhere() -> None:
+    with at_home({"db": ("/srv/db",)}) as cluster:
+        assert "name their new node: stack volume use /srv/db NODE" in drain(cluster)
+
+
 def test_the_error_of_a_move_does_not_outlast_its_drain(monkeypatch) -> None:
     with at_home({"db": ("VOLUME",)}) as cluster:
         copying = Copying(monkeypatch, cluster)

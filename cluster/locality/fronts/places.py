@@ -12,6 +12,7 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from typing import Final, NamedTuple
 
+from cluster.locality.drains import is_leaving
 from cluster.locality.fronts.members import Front, fronts_in
 from cluster.locality.places import suits
 from cluster.locality.renewal import is_dispensable, is_renewable
@@ -236,6 +237,8 @@ def has_own_entrance(service: Service) -> bool:
 
 def _may_be_left(state: ClusterState, storage: Storage) -> bool:
     if storage.kind != "volume":
+        return False
+    if is_leaving(state, storage.name):  # its service runs there until it has moved
         return False
     return is_renewable(state, storage.name) or is_dispensable(state, storage.name)
 

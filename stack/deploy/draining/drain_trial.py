@@ -70,5 +70,7 @@ def wait_for_moves(client: EngineClient, node: Node, report: Callable[[str], Non
 
 
 def _sentence(effect: Json) -> str:
-    text = f"{effect['Name']}: {effect['Text']}"
+    text = str(effect["Text"])
+    if effect["Kind"] == "service":
+        text = f"{effect['Name']}: {text}"
     return f"{text.removesuffix('.')}: {effect['Command']}" if effect["Command"] else text

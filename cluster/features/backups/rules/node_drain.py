@@ -17,7 +17,7 @@ from cluster.features.backups.rules.node_loss import Effect
 from cluster.features.backups.rules.obstacles import shown_name
 from cluster.features.volumes.drain_rules import followed_node
 from cluster.features.volumes.rules import no_way, plan_moves
-from cluster.locality.drains import awaits_move, leaving_volumes
+from cluster.locality.drains import leaving_volumes, moving_from
 from cluster.locality.fronts.warnings import drain_warnings
 from cluster.locality.homes import homes_of, release_all, set_home
 from cluster.locality.renewal import is_renewable
@@ -53,27 +53,28 @@ def forecast_drain(state: ClusterState, node: Node, now: Timestamp) -> DrainFore
     labels = {key: text for key, text in node.spec.labels.items() if key != DRAIN_STOPS_LABEL}
     tx.update(replace(node, spec=replace(node.spec, availability="drain", labels=labels)))
     release_all(tx)
-    failures = _try_moves(tx, node)
+    leaving = [name for name, home in leaving_volumes(tx.state).items() if home.node_id == node.id]
+    failures = _try_moves(tx, node, leaving)
     homes = homes_of(tx.state)
-    here = [name for name, home in homes_of(state).items() if home.node_id == node.id]
+    moving = [name for name in leaving if homes[name].node_id != node.id]
     if node.spec.availability == "drain":  # a move that the trial refuses may yet succeed
-        moving = [name for name in here if awaits_move(state, [Storage("volume", name)])]
-    else:
-        moving = [name for name in here if name in homes and homes[name].node_id != node.id]
+        moving = moving_from(state, node.id)
     drain = _Drain(state, LossTrials(tx.state, now).empty(node), node, now, failures)
     services = sorted(state.services, key=lambda service: service.spec.name)
+    tx.update(node)  # the warnings are those for a node that still has its tasks
     fronts = (
-        Effect("front", "front proxy", "interrupted", f"{text[0].upper()}{text[1:]}.")
+        Effect("front", "front proxy", "interrupted", f"The {text}.")
         for text in drain_warnings(tx.state, node)
     )
     return DrainForecast(moving, failures, [*filter(None, map(drain.effect_on, services)), *fronts])
 
 
-def _try_moves(tx: Transaction, node: Node) -> dict[str, str]:
+def _try_moves(tx: Transaction, node: Node, leaving: Sequence[str]) -> dict[str, str]:
     """Give the volumes that leave a node their new homes; return why some cannot move."""
     failures = {}
-    for name, home in leaving_volumes(tx.state).items():
-        if homes_of(tx.state)[name].node_id != node.id:
+    for name in leaving:
+        home = homes_of(tx.state)[name]
+        if home.node_id != node.id:  # it has moved with an earlier one
             continue
         if home.move_error:
             failures[name] = home.move_error

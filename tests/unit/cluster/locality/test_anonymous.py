@@ -106,12 +106,8 @@ def remove_node(model: ReportingHosts, name: str) -> None:
     model.do(lambda tx: tx.delete(model.node(name)))
 
 
-def drain_node(model: ReportingHosts, name: str) -> None:
-    model.set_node(name, availability="drain")
-
-
 @pytest.mark.parametrize("image", ["postgres:17", "shop/uploads:1", "redis-exporter:1"])
-@pytest.mark.parametrize("take_away", [ReportingHosts.lose, remove_node, drain_node])
+@pytest.mark.parametrize("take_away", [ReportingHosts.lose, remove_node])
 def test_a_service_waits_for_its_data_however_long_its_node_is_away(
     image: str, take_away: Callable[[ReportingHosts, str], None]
 ) -> None:

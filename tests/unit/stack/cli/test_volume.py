@@ -99,7 +99,7 @@ def test_no_prune_takes_what_may_be_the_only_data(cli: Cli, volumes: Volumes) ->
     assert cli("volume", "rm", "removed") == "removed on h1\nremoved on h2\n"
 
 
-def test_paths_are_in_the_table_only_and_hold_services_on_a_drained_node(cli, volumes) -> None:
+def test_paths_are_in_the_table_only(cli, volumes) -> None:
     here = {"NodeID": cli.engine.nodes[0]["ID"]}
     volumes.listed = [volume("shard-3", "alpha", "data", "db", IsIdle=True) | here]
     volumes.paths = [volume("/srv/my files", "alpha", "", "app", Stack="shop") | here]
@@ -109,12 +109,6 @@ def test_paths_are_in_the_table_only_and_hold_services_on_a_drained_node(cli, vo
     ]
     assert cli("volume", "ls", "-q") == "shard-3\n"
     assert "/srv" not in cli("volume", "ls", "--format", "json")
-    cli("node", "drain", "alpha")
-    assert cli.err == (
-        "warning: the drain stops app on alpha until the node is active again."
-        " To run it on another node, move its path /srv/my files: copy its files, then:"
-        " stack volume use '/srv/my files' NODE\n"
-    )
     cli("volume", "move", "/srv/my files", "h2", code=2)
     assert "`stack volume use '/srv/my files' h2`" in cli.err
     cli("volume", "use", "./data", "h2", code=2)
