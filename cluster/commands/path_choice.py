@@ -3,7 +3,7 @@
 Such a service stays where it first runs (`cluster.locality.paths`), so that must be the node with
 its data. Before the transaction, a route sends the nodes the order of `with_new_paths`. In it,
 `choose_nodes` records the only node that has files at the path as the home. If no node has any, the
-scheduler chooses. A node that does not answer counts as one without files.
+scheduler chooses, unless a node that does not answer may have them.
 """
 
 from collections.abc import Iterable, Mapping
@@ -18,7 +18,7 @@ from cluster.locality.places import suits
 from cluster.locality.storage import Storage, uses_of
 from cluster.locality.task_places import TaskPlaces
 from cluster.model.ids import NodeId
-from cluster.model.messages.node_paths import PathsOrder, PathsReport
+from cluster.model.messages.node_paths import FEATURE, PathsOrder, PathsReport
 from cluster.model.nodes.node import Node
 from cluster.model.services.service import Service, ServiceSpec
 from cluster.model.tasks.volume_mounts import mounts_of
@@ -26,7 +26,7 @@ from cluster.model.volumes.volume import PathHome
 from cluster.orchestrator.slot_reconciler import new_task
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
-from stack.engine_api.host_paths import is_of_system, may_hold_data, normal_path
+from stack.engine_api.host_paths import is_of_system, is_settings_file, may_hold_data, normal_path
 from stack.engine_api.wording import name_some
 
 _NAMED: Final = 3  # how many nodes a message names
@@ -50,9 +50,11 @@ def choose_nodes(tx: Transaction, names: Iterable[str], reports: Reports) -> Non
     """Record the node that has files at the paths of each named service, unless they have a home.
 
     Raises:
-        FailedPrecondition: several nodes that may run one of the services have such files.
+        FailedPrecondition: several nodes that may run one of the services have such files, or only
+            one that does not answer may have them.
     """
-    if any(report.filled for report in reports.values()):
+    is_one_silent = any(_is_silent(node, reports) for node in tx.state.nodes)
+    if any(is_one_silent or report.filled for report in reports.values()):
         for service in filter(None, map(tx.state.service_by_name, names)):
             _choose_node(tx, service, reports)
 
@@ -80,6 +82,8 @@ def _choose_node(tx: Transaction, service: Service, reports: Reports) -> None:
     nodes = [node for node in nodes if node.id in allowed or not allowed]
     holders = {path: _holders(state, path, nodes, reports) for path in paths}
     holders = {path: found for path, found in holders.items() if found}
+    if not holders and len(nodes) > 1:
+        _check_all_answer(service, paths, nodes, reports)
     common = [node for node in nodes if all(node.id in found for found in holders.values())]
     if holders and (not common or any(len({*one.values()}) > 1 for one in holders.values())):
         raise _refusal(service, holders, nodes)
@@ -100,6 +104,28 @@ def _choose_node(tx: Transaction, service: Service, reports: Reports) -> None:
         for path in holders
     )
     tx.update(replace(state.cluster, path_homes=(*state.cluster.path_homes, *homes)))
+
+
+def _check_all_answer(
+    service: Service, paths: Iterable[Storage], nodes: Iterable[Node], reports: Reports
+) -> None:
+    """Refuse to start on an empty directory while the files may be on a node that is away."""
+    silent = sorted(node.shown_name for node in nodes if _is_silent(node, reports))
+    written = _written_paths(service.spec)
+    asked = [one.name for one in paths if one.name in written and not is_settings_file(one.name)]
+    may_start = any("present" in report.states for report in reports.values())
+    if silent and asked and may_start:  # a task fails where its directory is missing
+        error = FailedPrecondition(
+            f"service {service.spec.name} may have its files in {asked[0]} on"
+            f" {name_some(silent, _NAMED)}, which cannot be asked now: try again, or name the"
+            " service's node in deploy.placement.constraints, as in [node.hostname == NODE]"
+        )
+        error.about("service", service.spec.name)
+        raise error
+
+
+def _is_silent(node: Node, reports: Reports) -> bool:
+    return node.offers(FEATURE) and node.id not in reports
 
 
 def _holders(

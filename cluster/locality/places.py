@@ -339,8 +339,13 @@ def may_have_data(node: Node, name: str) -> bool:
 
 def is_on_each_node(state: ClusterState, name: str) -> bool:
     """Whether a global service mounts a volume, so that each node is meant to have its own."""
-    of_all = (one.spec.task_template for one in state.services if one.spec.is_global)
-    return any(mount.source == name for template in of_all for mount in mounts_of(template))
+    return name in _mounted_globally(state.services)
+
+
+@lru_cache(maxsize=2)
+def _mounted_globally(services: Table[Service]) -> frozenset[str]:
+    templates = (service.spec.task_template for service in services if service.spec.is_global)
+    return frozenset(mount.source for template in templates for mount in mounts_of(template))
 
 
 @lru_cache(maxsize=2)

@@ -23,8 +23,11 @@ def spread_storage(state: ClusterState, service: Service) -> frozenset[Storage]:
     """Return the storage of which the replicas of a service use the copy on their own node."""
     if not may_be_spread(service):
         return frozenset()
-    declared = {use.storage for use in uses_of(service) if use.is_shared or use.is_held}
-    return storage_map(state).common_to(service) - declared
+    homes = homes_of(state)
+    uses = uses_of(service)
+    # A volume that is declared to be shared leaves the old tasks spread until it has a home.
+    bound = (use for use in uses if use.is_held or (use.is_shared and use.storage.name in homes))
+    return storage_map(state).common_to(service) - {use.storage for use in bound}
 
 
 def nodes_of_copies(state: ClusterState, service: Service, storage: Storage) -> set[NodeId]:

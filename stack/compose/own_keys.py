@@ -78,7 +78,7 @@ VOLUME_KEYS: Final = {
     SCRATCH: described(
         BOOLEAN, "The data is disposable, so the service may restart on another node without it."
     ),
-    SHARED: described(BOOLEAN, "All containers that mount the volume run on one node."),
+    SHARED: described(BOOLEAN, "With start-first, the old and the new container may both use it."),
     "backups": described(
         INTEGER, f"How many other nodes keep a backup, at most {MAX_BACKUPS}. Default: 0."
     ),

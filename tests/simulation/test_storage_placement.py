@@ -60,38 +60,22 @@ def test_a_node_that_is_lost_before_any_report_is_waited_for(data: Mount) -> Non
 
 
 @DATA
-@pytest.mark.parametrize("is_back_first", [False, True])
-def test_scaling_up_and_back_returns_to_the_data(data: Mount, *, is_back_first: bool) -> None:
-    model = Hosts()
-    model.deploy(mounting("db", data))
-    model.lose("a")
-    model.deploy(mounting("db", data, replicas=2))
-    assert model.where("db") == "bc"
-    if is_back_first:
-        model.restore_node("a")
-    model.deploy(mounting("db", data))
-    assert model.where("db") == "a" * is_back_first
-
-
-@DATA
 def test_scaling_back_keeps_the_task_that_runs_with_the_data(data: Mount) -> None:
     model = Hosts(host("a"), host("b"))
     model.deploy(mounting("db", data))
-    model.lose("a")
-    model.deploy(mounting("db", data, replicas=2, max_replicas=1))
-    model.restore_node("a")
-    model.run_for(60)
+    model.deploy(remove="db")
+    model.upgrade_with(mounting("db", data, replicas=2), "b", "a")
     at_home = [task for task in model.running("db") if task.node_id == "a"]
     assert [task.slot for task in at_home] == [2]
-    model.deploy(mounting("db", data, max_replicas=1))
+    model.deploy(mounting("db", data))
     assert model.running("db") == at_home
 
 
 @DATA
 def test_the_replica_that_remains_makes_its_node_the_home(data: Mount) -> None:
     model = Hosts(host("a", "data"), host("b", "data"))
-    for replicas in (2, 1):
-        model.deploy(mounting("db", data, replicas=replicas))
+    model.upgrade_with(mounting("db", data, replicas=2), "a", "b")
+    model.deploy(mounting("db", data))
     model.lose("a")
     model.deploy(mounting("reader", replace(data, read_only=True)))
     for replicas in (2, 1):
@@ -118,11 +102,11 @@ def test_a_new_service_waits_for_the_path_of_one_that_an_earlier_release_placed(
     assert "path /srv/data is on c, which is down" in model.why("saver")
 
 
-def test_an_old_copy_becomes_the_data_of_a_replica_that_writes_to_it() -> None:
+def test_an_old_copy_becomes_the_data_of_a_global_service_that_writes_to_it() -> None:
     model = Hosts(host("a", "data"), host("b", "data"))
     moved = VolumeHome(node_id=NodeId("a"), node_name="a", former_nodes=(NodeId("b"),))
     model.do(lambda tx: set_home(tx, "data", moved))
-    model.deploy(mounting("db", volume("data"), replicas=2))
+    model.deploy(mounting("db", volume("data"), is_global=True))
     assert homes_of(model.state)["data"] == replace(moved, former_nodes=())
 
 
@@ -413,7 +397,7 @@ def test_all_tasks_of_a_shared_volume_follow_its_home_after_a_loss() -> None:
 
 def test_replicas_with_data_of_their_own_serve_until_a_user_chooses_what_they_share() -> None:
     model = Hosts(host("a", "uploads"), host("b", "uploads"))
-    model.deploy(mounting("web", volume("uploads"), replicas=2))
+    model.upgrade_with(mounting("web", volume("uploads"), replicas=2), "a", "b")
     model.deploy(mounting("web", shared("uploads"), replicas=2))
     assert model.where("web") == "ab"
     assert any("is on several nodes (a, b)" in task.status.error for task in model.wanted("web"))
@@ -425,10 +409,10 @@ def test_replicas_with_data_of_their_own_serve_until_a_user_chooses_what_they_sh
 
 
 @DATA
-def test_global_services_and_several_replicas_use_every_node(data: Mount) -> None:
+def test_global_services_use_every_node(data: Mount) -> None:
     model = Hosts()
-    model.deploy(mounting("agent", data, is_global=True), mounting("web", data, replicas=3))
-    assert model.where("agent") == model.where("web") == "abc"
+    model.deploy(mounting("agent", data, is_global=True))
+    assert model.where("agent") == "abc"
     assert not homes_of(model.state)
     assert not model.state.cluster.path_homes
 

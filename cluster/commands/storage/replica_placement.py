@@ -13,11 +13,13 @@ from cluster.errors import FailedPrecondition
 from cluster.locality.places import is_on_each_node
 from cluster.locality.renewal import brings_files
 from cluster.locality.replicas import nodes_with_files, spread_storage
-from cluster.locality.storage import Storage, storage_map
+from cluster.locality.storage import Storage, storage_map, uses_of
+from cluster.model.services.container import Mount
 from cluster.model.services.service import Service
-from cluster.model.tasks.volume_mounts import has_replicas, limit_per_node
+from cluster.model.tasks.volume_mounts import has_replicas, is_of_path, limit_per_node
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.host_paths import is_settings_file, is_within, normal_path
 
 
 def settle_replicas(
@@ -65,14 +67,26 @@ def _may_be_spread(before: ClusterState, service: Service, storage: Storage) -> 
         return False
     copies = len(nodes_with_files(before, storage.name))
     is_deployed_again = copies > 1 and before.service(service.id) is None  # as after `stack down`
-    is_only_read = copies == 0 and brings_files(service, storage.name)  # its mount lacks :ro
+    has_project_files = copies == 0 and brings_files(service, storage.name)
+    is_only_read = has_project_files and all(map(_has_settings, _mounts(service, storage)))
     return is_deployed_again or is_only_read or is_on_each_node(before, storage.name)
+
+
+def _mounts(service: Service, storage: Storage) -> list[Mount]:
+    return [use.mount for use in uses_of(service) if use.storage == storage]
+
+
+def _has_settings(mount: Mount) -> bool:
+    """Whether a container is likely to only read a mount, even if that lacks ``:ro``."""
+    return is_within(normal_path(mount.target), "/etc") or is_settings_file(mount.target)
 
 
 def _unfit(service: Service, storage: Storage, limit: str) -> FailedPrecondition:
     of_each_node = "`x-stack: {scratch: true}` if it is only a cache"
     if storage.kind == "path":
         of_each_node = "`x-stack: {same_on_all_nodes: true}` if all nodes have the same files"
+    elif any(map(is_of_path, _mounts(service, storage))):
+        of_each_node = f":ro if it is only read, or {of_each_node}"
     error = FailedPrecondition(
         f"the replicas of service {service.spec.name} must run on one node to see the same files in"
         f" {storage}, which {limit} does not allow: remove that setting, or add {of_each_node}."

@@ -116,6 +116,37 @@ def test_the_reached_release_waits_for_all_nodes_and_falls_only_with_a_manager(
     assert cluster.containers() == containers
 
 
+def test_spread_replicas_stay_until_a_user_chooses_a_copy(cluster: Cluster) -> None:
+    def errors() -> list[str]:
+        found = cluster.findings(code=None)
+        return [one["Remedy"] for one in found if "see different files" in one["Text"]]
+
+    def volumes() -> list[tuple[str, str]]:
+        listed = cluster.api("GET", "/stackyard/volumes")["Volumes"]
+        return sorted((one["Node"], one["Name"].partition("-aside-")[1]) for one in listed)
+
+    web = {**lean(replicas=3), "command": ["sh", "-c", STAY], "volumes": ["up:/up"]}
+    file = cluster.compose_file({"services": {"web": web}, "volumes": {"up": {}}})
+    old_stack(cluster, "deploy", "-c", file, *AT_ONCE, "shop")
+    for container in cluster.wait_running("shop_web", 3):
+        cluster.enter(container, "touch", f"/up/h{container.host}")
+    containers = cluster.containers()
+    for host in HOSTS:
+        upgrade(cluster, host)
+    cluster.stack("deploy", "-c", file, *AT_ONCE, "shop")
+    assert cluster.containers() == containers
+    [remedy] = errors()
+    assert "stack volume use shop_up NODE" in remedy
+    assert "--accept shop_up" in cluster.stack("service", "scale", "shop_web=1", code=1).stderr
+
+    cluster.stack("volume", "use", "shop_up", "h2")
+    set_aside = [("h1", "-aside-"), ("h2", ""), ("h3", "-aside-")]
+    wait_for("the other copies to be set aside", lambda: volumes() == set_aside)
+    replicas = cluster.wait_running("shop_web", 3)
+    assert [cluster.enter(one, "ls", "/up").stdout for one in replicas] == ["h2\n"] * 3
+    assert not errors()
+
+
 class Shop:
     """A web server, a cron job, and on each worker a volume with backups on both other nodes."""
 

@@ -126,12 +126,7 @@ def test_replicas_share_a_volume_with_backups_and_are_updated_without_a_gap(
         web["volumes"] = ["uploads:/uploads"]
         return {"services": {"web": web}, "volumes": {"uploads": {"x-stack": keys}}}
 
-    said = deploy(cluster, site("1"), "--dry-run", "--strict", code=10)
-    assert "the tasks of service shop_web do not share volume shop_uploads" in said
-
-    assert "shared: true" in deploy(cluster, site("1", backups=1), code=2)
-
-    assert "warning" not in deploy(cluster, site("1", shared=True, backups=1), "--strict")
+    assert "warning" not in deploy(cluster, site("1", backups=1), "--strict")
     old = cluster.wait_running("shop_web", 2)
     cluster.enter(old[0], "touch", "/uploads/picture")
     home = old[0].host
@@ -139,7 +134,7 @@ def test_replicas_share_a_volume_with_backups_and_are_updated_without_a_gap(
     ask = probe("ask", "tcp", address, 8080, 2)
     wait_for("the port to answer", lambda: "error" not in cluster.lab.enter(client, *ask).stdout)
     with load(cluster.lab.argv_in(client, *probe("load", 8080, address))) as tally:
-        assert "warning" not in deploy(cluster, site("2", shared=True, backups=1))
+        assert "warning" not in deploy(cluster, site("2", backups=1))
         new = cluster.wait_running("shop_web", 2, without=[one.id for one in old])
     assert tally.good > 100
     # About one connection in several thousand may be refused on a busy machine; docs/reference/requirements.md.

@@ -33,6 +33,9 @@ class Hosts:
             (self.top / path).mkdir(parents=True, exist_ok=True)
             (self.top / path / "rows").touch()
 
+    def silence(self, name: str) -> None:
+        del self._node.path_lookups[name]
+
     async def send(self, route: str, spec: dict[str, Any]) -> int:
         body = {"Services": [{"Spec": spec}]} if route.startswith("/stacks") else spec
         return (await self.api("POST", route, body))[0]
@@ -78,9 +81,24 @@ def db(*paths: str, is_read_only=False, constraints=(), labels=None, **more) -> 
 
 
 @pytest.mark.parametrize("route", ROUTES)
-async def test_the_only_node_with_files_is_taken(hosts: Hosts, route: str) -> None:
+@pytest.mark.parametrize("replicas", [1, 3])
+async def test_the_only_node_with_files_is_taken(hosts: Hosts, route: str, replicas: int) -> None:
     hosts.fill("h2/srv/db/base")
-    assert await hosts.send(route, db("/srv/db")) < 300
+    assert await hosts.send(route, db("/srv/db", Mode={"Replicated": {"Replicas": replicas}})) < 300
+    assert hosts.homes == [("/srv/db", "h2")]
+
+
+@pytest.mark.parametrize("route", ROUTES)
+async def test_nothing_starts_empty_while_a_node_cannot_be_asked(hosts: Hosts, route: str) -> None:
+    hosts.silence("h3")
+    assert await hosts.send(route, db("/srv/db")) == 400
+    assert await hosts.send(route, db("/srv/db", constraints=["node.hostname != h3"])) < 300
+
+
+async def test_a_node_with_files_is_taken_while_another_cannot_be_asked(hosts: Hosts) -> None:
+    hosts.silence("h3")
+    hosts.fill("h2/srv/db")
+    assert await hosts.send("/services/create", db("/srv/db")) == 201
     assert hosts.homes == [("/srv/db", "h2")]
 
 

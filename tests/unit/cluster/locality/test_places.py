@@ -240,7 +240,7 @@ def test_volume_names_with_the_node_or_task_bind_no_task() -> None:
         make_task("t", database(source=f"x-{{{{{text}}}}}", replicas=3), slot=2)
         for text in (".Task.Slot", "- .Task.Slot -", 'printf "%s" .Task.Slot')
     ]
-    assert [[*volumes_of(task)] for task in many] == [[("x-2", True, False)]] * 3
+    assert [[*volumes_of(task)] for task in many] == [[("x-2", True)]] * 3
 
 
 def transaction(*objects: StoredObject) -> Transaction:

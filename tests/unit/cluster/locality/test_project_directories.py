@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from cluster.commands.guard.hidden_data import hidden_data
+from cluster.commands.guard.replica_data import unseen_copies
 from cluster.commands.guard.service_change import ServiceChange
 from cluster.commands.node_needs import paths_to_find, record_paths
 from cluster.locality.homes import set_home
@@ -44,13 +44,7 @@ def test_replicas_share_the_volume_of_a_path_and_one_task_is_its_only_writer() -
     assert model.where("web") == "aaa"
 
 
-def test_replicas_that_cannot_fit_one_node_have_a_volume_on_each() -> None:
-    model = ReportingHosts()
-    model.deploy(mounting("web", UPLOADS, replicas=3, max_replicas=1))
-    assert model.where("web") == "abc"
-
-
-def test_replicas_that_ran_spread_stay_so_and_gathering_them_warns() -> None:
+def test_replicas_that_ran_spread_stay_so_and_gathering_them_is_a_loss() -> None:
     model = ReportingHosts()
     model.upgrade_with(mounting("web", UPLOADS, replicas=3), *"abc")
     for name in "abc":
@@ -62,7 +56,7 @@ def test_replicas_that_ran_spread_stay_so_and_gathering_them_warns() -> None:
     assert model.where("web") == "abc"
     options = VolumeOptions(labels={PATH_LABEL: "uploads", VOLUME_LABEL: SHARED})
     model.deploy(mounting("web", replace(UPLOADS, volume_options=options), replicas=3))
-    (loss,) = hidden_data(ServiceChange(before, model.state, "", ("web",)))
+    (loss,) = unseen_copies(ServiceChange(before, model.state, "", ("web",)))
     assert (loss.kind, loss.name) == ("data", "uploads")
     assert "the volumes of that name on b. " in loss.text
 

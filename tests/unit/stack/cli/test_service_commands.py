@@ -313,28 +313,6 @@ def test_a_deployment_shows_that_it_reverts_a_scaling(cli: Cli) -> None:
     assert (scaling["name"], scaling["former"], scaling["wanted"]) == ("shop_web", 0, 2)
 
 
-@pytest.mark.parametrize(
-    ("volume", "replicas", "warns"),
-    [
-        ("{}", 3, True),
-        ("{}", 1, False),
-        ("{name: 'up-{{.Task.Slot}}'}", 3, False),
-        ("{x-stack: {scratch: true}}", 3, False),
-        ("{driver_opts: {type: nfs, device: ':/up'}}", 3, False),
-    ],
-)
-def test_scaling_warns_of_a_volume_that_tasks_do_not_share(
-    cli: Cli, volume: str, replicas: int, *, warns: bool
-) -> None:
-    Path("docker-compose.yml").write_text(
-        f"services: {{web: {{image: i, volumes: ['up:/up']}}}}\nvolumes: {{up: {volume}}}"
-    )
-    cli(*DEPLOY)
-    cli("service", "scale", f"shop_web={replicas}")
-    assert ("tasks of shop_web do not share shop_up" in cli.err) == warns
-    assert bool(cli.err) == warns
-
-
 def test_the_new_image_of_a_cron_job_is_pulled_before_its_next_run(cli: Cli) -> None:
     cli("service", "create", "-d", "--name", "job", "i")
     [job] = cli.engine.services.values()

@@ -121,11 +121,9 @@ def test_containers_that_were_scaled_by_an_option_are_refused() -> None:
     assert "deploy: {replicas: 3}" in line
 
 
-def test_replicas_on_one_volume_must_say_that_they_share_it() -> None:
-    text = "{services: {web: {image: web, scale: 2, volumes: ['up:/up']}}, volumes: {up: %s}}"
-    [line] = refused(running(text % "{}"))
-    assert "add x-stack: {shared: true} to volumes.up" in line
-    assert refused(running(text % "{x-stack: {shared: true}}")) == []
+def test_replicas_on_one_volume_are_no_obstacle() -> None:
+    text = "{services: {web: {image: web, scale: 2, volumes: ['up:/up']}}, volumes: {up: {}}}"
+    assert refused(running(text)) == []
 
 
 def test_another_project_may_use_neither_the_network_nor_a_volume() -> None:

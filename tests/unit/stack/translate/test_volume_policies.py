@@ -48,12 +48,15 @@ def test_a_volumes_own_keys_win_and_survive_an_export(keys: str, expected: Backu
     assert defaults_in(again.services[0]["Labels"]) == DEFAULTS
 
 
+def test_the_volume_of_replicas_gets_the_defaults() -> None:
+    assert policy(translated(BLOCK, "{}", "deploy: {replicas: 2}")) == DEFAULTS
+
+
 @pytest.mark.parametrize(
     ("volume", "service", "reason"),
     [
         ("{external: true}", "", "external"),
         ("{driver_opts: {type: nfs, device: ':/a'}}", "", "driver or device"),
-        ("{}", "deploy: {replicas: 2}", "shared: true"),
         ("{}", "deploy: {mode: global}", "each node"),
     ],
 )

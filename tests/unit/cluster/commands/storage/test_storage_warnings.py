@@ -13,20 +13,12 @@ START_FIRST = UpdateConfig(order="start-first")
 ANONYMOUS = Mount(type="volume", target="/data")
 
 
-@pytest.mark.parametrize(
-    ("mount", "warns"),
-    [
-        (volume(), True),
-        (volume(read_only=True), True),
-        (volume(role="shared"), False),
-        (volume("tmp", role="scratch"), False),
-        (volume("data-{{.Task.Slot}}"), False),
-        (volume("data-{{.Node.Hostname}}"), False),
-    ],
-)
-def test_replicas_on_one_volume_name(mount: Mount, warns: bool) -> None:
-    said = Shop().files(mounting("web", mount, replicas=2))
-    assert ("the tasks of service web do not share volume data" in said) == bool(said) == warns
+def test_a_database_is_not_advised_to_share_its_files() -> None:
+    first = UpdateConfig(order="start-first")
+    for image, is_advised in (("i:1", True), ("postgres:17", False)):
+        said = Shop().files(mounting("db", volume(), image=image, update_config=first))
+        assert "is updated stop-first" in said
+        assert ("shared" in said) == is_advised
 
 
 def test_replicas_on_one_node_and_global_services_get_no_warning() -> None:

@@ -43,7 +43,18 @@ def service(name: str, *mounts: Mount, **options: Any) -> Service:
     return replace(plain, spec=replace(plain.spec, task_template=template))
 
 
+def running_as(image: str, *env: str) -> Service:
+    plain = service("worker", replicas=2, labels={NAMESPACE_LABEL: "shop"})
+    container = ContainerSpec(image=image, env=env, mounts=(DATA,))
+    template = replace(plain.spec.task_template, container_spec=container)
+    return replace(plain, spec=replace(plain.spec, task_template=template))
+
+
 def found(*placed: tuple[Service, str], **homes: str) -> list[tuple[str, str, str]]:
+    return [(one.node, one.text, one.remedy) for one in findings_with(*placed, **homes)]
+
+
+def findings_with(*placed: tuple[Service, str], **homes: str) -> list:
     """With tasks on the nodes a, b and c, one for each letter, and these homes of volumes."""
     nodes = [replace(make_node(one), volumes=(NodeVolume(name="other"),)) for one in "abc"]
     recorded = {name: VolumeHome(node_id=NodeId(on), node_name=on) for name, on in homes.items()}
@@ -54,7 +65,7 @@ def found(*placed: tuple[Service, str], **homes: str) -> list[tuple[str, str, st
     ]
     cluster = replace(make_cluster(), volume_homes=recorded)
     state = make_state(cluster, *nodes, *(one for one, _ in placed), *tasks)
-    return [(one.node, one.text, one.remedy) for one in storage_findings(state)]
+    return list(storage_findings(state))
 
 
 @pytest.mark.parametrize("mount", [TMPFS, volume(labels={VOLUME_LABEL: SCRATCH})])
@@ -96,12 +107,26 @@ def test_data_on_two_nodes_is_chosen_and_nothing_is_removed(
     assert remedy.endswith("what was written on b stays there, and is not merged")
 
 
-def test_replicas_that_are_away_from_the_data_are_told_of_shared() -> None:
-    web, workers = service("web", DATA), service("worker", DATA, replicas=2)
-    for placed in ([(web, "a"), (workers, "bc")], [(workers, "ab")]):
-        [(node, _, remedy)] = found(*placed, data="a")
-        assert node == "a"
-        assert remedy.startswith("add x-stack: {shared: true} to the volume")
+@pytest.mark.parametrize(
+    ("workers", "advice"),
+    [
+        (service("worker", DATA, replicas=2), "run `stack volume use data NODE`;"),
+        (service("worker", path(), replicas=2), "run `stack volume use /srv/up NODE`;"),
+        (service("worker", DATA, replicas=2, max_replicas=1), "without max_replicas_per_node: 1"),
+        (running_as("postgres:17"), "scale worker=0 && stack volume use data NODE && stack"),
+    ],
+)
+def test_spread_replicas_are_an_error(workers: Service, advice: str) -> None:
+    [spread] = findings_with((workers, "ab"))
+    assert spread.severity == "error"
+    assert advice in spread.remedy
+    assert "shared" not in spread.remedy
+    assert not found((workers, "aa"))
+
+
+def test_members_that_replicate_each_other_may_be_spread() -> None:
+    assert not found((running_as("cassandra:5", "CASSANDRA_SEEDS=tasks.worker"), "ab"))
+    assert found((running_as("shop:1", "SITE=http://worker:8000"), "ab"))
 
 
 @pytest.mark.parametrize(

@@ -312,12 +312,13 @@ async def test_more_tasks_than_the_nodes_can_run_get_a_warning(shop: Shop) -> No
 
 async def test_warnings_about_data_come_once_and_before_the_change(shop: Shop) -> None:
     Path("compose.yml").write_text(
-        "services: {web: {image: i, scale: 2, volumes: ['data:/data']}}\nvolumes: {data: }"
+        "services: {web: {image: i, volumes: ['data:/data'], deploy: {update_config:"
+        " {order: start-first}}}}\nvolumes: {data: }"
     )
     command = ["-H", shop.host, "deploy", "-d", "--resolve-image", "never", "--output", "json"]
     assert await asyncio.to_thread(run, [*command, "shop"]) == 0
     first, *rest = shop.capsys.readouterr().out.splitlines()
-    assert "do not share volume shop_data" in first
+    assert "must not use its data (volume shop_data)" in first
     assert '"warning"' not in "".join(rest)
 
 
