@@ -26,11 +26,6 @@ def leaving_volumes(state: ClusterState) -> dict[str, VolumeHome]:
     return _leaving(state, state.cluster.anonymous_volumes if state.cluster is not None else ())
 
 
-def is_leaving(state: ClusterState, name: str) -> bool:
-    """Whether a volume is to leave a drained node."""
-    return bool(_leaving(state, [name]))
-
-
 def moving_from(state: ClusterState, node_id: NodeId) -> list[str]:
     """Return the volumes that are to leave a node, without the groups whose move has failed."""
     homes = leaving_volumes(state)

@@ -109,11 +109,11 @@ def test_anonymous_data_that_cannot_move_waits_and_moves_once_a_node_is_free() -
 
 
 def test_no_volume_moves_to_a_node_that_the_same_command_drains() -> None:
-    for other, third in (("h1", "h3"), ("h3", "h1")):
-        with at_home({"db": ("VOLUME",)}) as cluster:
-            assert cluster.type(["node", "drain", HOME, other])[0] == 0
-            [home] = homes_of(cluster.state).values()
-            assert (home.node_name, len(home.former_nodes)) == (third, 1)
+    with at_home({"db": ("VOLUME",)}) as cluster:
+        code, said = cluster.type(["node", "drain", HOME, "h1", "h3"])
+        assert (code, said.count("s_db: It is down until h2")) == (0, 1), said
+        [home] = homes_of(cluster.state).values()
+        assert (home.node_name, home.former_nodes) == (HOME, ())
 
 
 def drain_as_docker(cluster: DataCluster) -> None:

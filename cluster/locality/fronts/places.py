@@ -12,8 +12,8 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from typing import Final, NamedTuple
 
-from cluster.locality.drains import is_leaving
 from cluster.locality.fronts.members import Front, fronts_in
+from cluster.locality.homes import home_node
 from cluster.locality.places import suits
 from cluster.locality.renewal import is_dispensable, is_renewable
 from cluster.locality.storage import Storage, storage_map
@@ -238,9 +238,11 @@ def has_own_entrance(service: Service) -> bool:
 def _may_be_left(state: ClusterState, storage: Storage) -> bool:
     if storage.kind != "volume":
         return False
-    if is_leaving(state, storage.name):  # its service runs there until it has moved
-        return False
-    return is_renewable(state, storage.name) or is_dispensable(state, storage.name)
+    if is_renewable(state, storage.name):
+        return True
+    home = home_node(state, storage.name)
+    is_lost = home is None or home.status.state == "down"  # only then is a cache given up
+    return is_lost and is_dispensable(state, storage.name)
 
 
 def _last_node(tasks: Iterable[Task]) -> set[NodeId]:

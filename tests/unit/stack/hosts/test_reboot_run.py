@@ -7,6 +7,8 @@ from unittest.mock import Mock
 
 import pytest
 
+from stack.deploy.draining import drain_trial
+from stack.deploy.draining.drain_trial import DrainTrial
 from stack.engine.client import EngineClient
 from stack.errors import StackError
 from stack.hosts import reboot, restarts
@@ -123,3 +125,19 @@ def test_no_host_reboots_once_another_command_has_begun_a_turn(hosts: Hosts) -> 
     with pytest.raises(StackError, match="another command is rebooting m2"):
         hosts.reboot("m1")
     assert hosts.boots == 0
+
+
+def test_no_host_reboots_if_the_leader_fails_to_move_a_volume(
+    hosts: Hosts, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def trial(_: EngineClient, node: Any) -> DrainTrial:
+        if hosts.nodes[node["ID"]]["Spec"]["Availability"] == "drain":
+            return DrainTrial(failures={"db.1-data": "the disk is full"}, is_drained=True)
+        return DrainTrial(moving=["db.1-data"])
+
+    monkeypatch.setattr(reboot, "try_drain", trial)
+    monkeypatch.setattr(drain_trial, "try_drain", trial)
+    with pytest.raises(StackError, match="could not be moved: the disk is full"):
+        hosts.reboot("w1")
+    assert hosts.boots == 0
+    assert hosts.nodes["w1"]["Spec"]["Availability"] == "active"

@@ -119,7 +119,8 @@ def test_a_front_proxy_serves_until_the_data_behind_it_has_moved_and_follows(ima
     model.set_node("a", availability="drain")
     model.run_for(60)
     assert model.where("proxy", "db", "site") == "aaa"
-    model.report("c", replace(DATA, content="empty"))
+    change_home(model, DATA.name, former_nodes=("c",))
+    model.report("c", DATA)
     change_home(model, DATA.name, node_id="c", former_nodes=("a",))
     model.run_for(60)
     assert model.where("proxy", "db", "site") == "ccc"
