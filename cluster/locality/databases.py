@@ -17,10 +17,10 @@ from cluster.model.meta import Meta
 from cluster.model.nodes.node import Node
 from cluster.model.services.service import Service, ServiceSpec
 from cluster.model.services.timetable import schedule_of
-from cluster.model.tasks.volume_mounts import slots_of
+from cluster.model.tasks.volume_mounts import mounts_of, slots_of
 from cluster.store.state import ClusterState
 from cluster.store.table import Table
-from stack.engine_api.databases import Role, role_of
+from stack.engine_api.databases import Role, is_servers_directory, role_of
 from stack.engine_api.host_paths import is_within, normal_path
 from stack.engine_api.well_known import MANUAL_JOB_LABEL
 
@@ -60,6 +60,17 @@ def is_database_service(state: ClusterState, spec: ServiceSpec) -> bool:
         for directory in list(_taken_by(state, other, accesses)):
             del accesses[directory]
     return bool(accesses)
+
+
+def may_be_database(state: ClusterState, spec: ServiceSpec) -> bool:
+    """Whether a service is a database, or has an unknown image and writes where a server does.
+
+    Nodes do not look into absolute paths, and a volume has no files before its first start.
+    """
+    if is_database_service(state, spec):
+        return True
+    targets = (mount.target for mount in mounts_of(spec.task_template) if not mount.read_only)
+    return _role(spec) == "unknown" and any(map(is_servers_directory, map(normal_path, targets)))
 
 
 def has_database(state: ClusterState, volume: str) -> bool:

@@ -28,7 +28,7 @@ from cluster.locality.place import AllowedNodes, common_place, condition_of
 from cluster.locality.places import VolumePlaces, suits
 from cluster.locality.renewal import Renewal, renewal_of
 from cluster.locality.restored import has_begun_in_doubt
-from cluster.locality.storage import Storage, StorageGroup, StorageMap, storage_map
+from cluster.locality.storage import Storage, StorageGroup, StorageMap, storage_map, uses_of
 from cluster.model.ids import NodeId, ServiceId
 from cluster.model.nodes.node import Node
 from cluster.model.tasks.anonymous_volumes import anonymous_mounts_of
@@ -76,6 +76,13 @@ class TaskPlaces:
         """Return the group of a task, if that has other services."""
         groups = (self.storages.group_of(one) for one in self.needs_of(task))
         return next((group for group in groups if len(group.services) > 1), None)
+
+    def group_of_replicas(self, task: Task) -> StorageGroup | None:
+        """Return the group of a task, if other replicas of its service must run on its node."""
+        service = self._state.service_of(task)
+        uses = uses_of(service, task.slot, task.spec) if service is not None else ()
+        shared = {use.storage for use in uses if use.is_shared}.intersection(self.needs_of(task))
+        return self.storages.group_of(min(shared)) if shared else None
 
     def renewal_for(self, task: Task) -> Renewal:
         """Return the volumes that begin anew if a task is placed."""
@@ -153,10 +160,10 @@ class TaskPlaces:
     def _place_of_path(self, path: Storage, task: Task) -> AllowedNodes:
         """Return the place of a path; without a record, that of a replica which was just placed."""
         place = place_of_path(self._state, path, task, self._now)
-        node_id = self._of_replicas.get((task.service_id, path))
-        if node_id is None or len(place.nodes) == 1 or place.refusal:
+        node = self._state.node(self._of_replicas.get((task.service_id, path), NodeId("")))
+        if node is None or len(place.nodes) == 1 or place.refusal:
             return place
-        return AllowedNodes(nodes=frozenset({node_id}), reason=f"another replica uses {path}")
+        return AllowedNodes(nodes=frozenset({node.id}), reason=f"{path} is on {node.shown_name}")
 
     def _must_follow(self, task: Task, group: StorageGroup) -> bool:
         """Whether a group without data cannot stay on the node of a task, but can use another."""

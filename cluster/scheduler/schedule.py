@@ -504,7 +504,7 @@ class _Pass:
         if not self._assign_among(task, place.nodes, pipeline):
             loads = [self._nodes.nodes[node_id] for node_id in place.nodes]
             reason = place.reason or "it shares storage with other services"
-            self._refuse([task], pipeline.at_home.explain(loads, reason))
+            self._refused.append(_Refusal([task], pipeline.at_home, loads, reason))
 
     def _record_placement(self, placed: Task) -> None:
         """Make a placement count for the following decisions of this pass.
@@ -572,7 +572,7 @@ class _Pass:
 
     def _with_room_for_group(self, task: Task, place: AllowedNodes) -> AllowedNodes:
         """Narrow a place down to the nodes that take the task's whole group, if there are such."""
-        group = self._places.group_of(task)
+        group = self._places.group_of(task) or self._places.group_of_replicas(task)
         if group is None:
             return place
         ready = [load for load in self._nodes.nodes.values() if load.is_ready]

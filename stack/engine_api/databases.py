@@ -77,6 +77,11 @@ _ONLY_PRINTING: Final = frozenset(("--version", "-V", "--help", "-?"))
 _COMMAND_END: Final = re.compile(r"[;&|\n()`]")
 _QUOTES: Final = re.compile("[\"']")
 
+_SERVERS_DIRECTORY: Final = re.compile(
+    r"/var/lib/(postgresql(/data|/\d+/\w+)?|pgsql/data|mysql|mongodb|redis|clickhouse|cassandra)"
+    r"|/data/db|/var/opt/mssql|/usr/share/(elastic|open)search/data"
+)
+
 _MARKERS: Final = (
     {"PG_VERSION"},
     {"ibdata1"},
@@ -142,6 +147,11 @@ def names_server(command: Sequence[str]) -> bool:
     if not command or not _ONLY_PRINTING.isdisjoint(command):
         return False
     return command[0].startswith("-") or not _SERVERS.isdisjoint(_programs(command))
+
+
+def is_servers_directory(path: str) -> bool:
+    """Whether a normal path in a container is where the image of a database keeps its files."""
+    return bool(_SERVERS_DIRECTORY.fullmatch(path))
 
 
 def has_database_files(names: Iterable[str]) -> bool:

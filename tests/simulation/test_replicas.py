@@ -39,6 +39,16 @@ def test_new_replicas_run_on_one_node_and_wait_for_it(data: Mount) -> None:
 
 
 @DATA
+def test_the_first_replica_takes_a_node_with_room_for_all(data: Mount) -> None:
+    model = Hosts(host("a", cpus=2), host("b", cpus=2), host("c", cpus=4))
+    model.deploy(mounting("busy", on="c", replicas=2))
+    model.deploy(mounting("web", data, replicas=3, cpus=1))
+    assert model.where("web") == "ccc"
+    model.deploy(mounting("other", replace(data, source=f"{data.source}2"), replicas=3, cpus=1))
+    assert model.where("other") == "aa"
+
+
+@DATA
 def test_replicas_that_only_read_join_the_writer(data: Mount) -> None:
     model = Hosts()
     readers = mounting("nginx", replace(data, read_only=True), replicas=3)

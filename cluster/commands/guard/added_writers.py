@@ -23,7 +23,7 @@ from cluster.commands.guard.mounted_data import (
 )
 from cluster.commands.guard.service_change import ServiceChange
 from cluster.commands.storage.second_writers import second_writers, written_by
-from cluster.locality.databases import is_database_service
+from cluster.locality.databases import is_database_service, may_be_database
 from cluster.locality.paths import are_apart
 from cluster.locality.storage import Storage
 from cluster.model.services.service import Service, ServiceSpec
@@ -110,7 +110,7 @@ def database_mounts(state: ClusterState, service: Service) -> list[Mounted]:
 
     There are none if the service gives each replica a place of its own, as that has the database.
     """
-    places = _files_of(state, service)
+    places = _places_of(service) if may_be_database(state, service.spec) else []
     mounts = list(filter(None, (mount_over(one.mounts, one.directory) for one in places)))
     names = [*(one.directory for one in places), *(one.mount.source for one in mounts)]
     return [] if any(".Task.Slot" in name for name in names) else mounts
@@ -143,11 +143,14 @@ def _is_same_program(old: ServiceSpec, new: ServiceSpec) -> bool:
 
 def _files_of(state: ClusterState, service: Service) -> list[_Files]:
     """Return where the replicas of a database server may keep their data; none for others."""
+    has_mounts = bool(mounts_of(service.spec.task_template))
+    return _places_of(service) if has_mounts and is_database_service(state, service.spec) else []
+
+
+def _places_of(service: Service) -> list[_Files]:
     spec = service.spec
     may_run = spec.is_global or spec.replicas_when_started > 0
-    if spec.is_job or not may_run or not mounts_of(spec.task_template):
-        return []
-    if not is_database_service(state, spec):
+    if spec.is_job or not may_run:
         return []
     settings = dict(one.partition("=")[::2] for one in spec.task_template.container.env)
     named = settings.get("PGDATA", "")

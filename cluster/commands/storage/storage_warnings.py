@@ -6,7 +6,7 @@ lose data is refused instead (`cluster.commands.guard`).
 
 from collections.abc import Iterator
 
-from cluster.locality.databases import is_database_service
+from cluster.locality.databases import may_be_database
 from cluster.locality.places import VolumePlaces
 from cluster.locality.storage import (
     has_storage_of_slots,
@@ -40,7 +40,7 @@ def _not_start_first(state: ClusterState, service: Service) -> Iterator[str]:
         f"service {service.spec.name} is updated stop-first,{downtime} although it asks for "
         f"start-first: two tasks must not use its data ({', '.join(names)}) at once"
     )
-    if is_database_service(state, service.spec):
+    if may_be_database(state, service.spec):
         yield text
         return
     way_out = "use a volume with `x-stack: {shared: true}`"
@@ -62,7 +62,7 @@ def _replicas_without_data(state: ClusterState, service: Service) -> Iterator[st
         f"the new replicas of service {service.spec.name} start without what it has written to"
         f" {', '.join(targets)}, as each has an anonymous volume of its own there"
     )
-    if is_database_service(state, service.spec):
+    if may_be_database(state, service.spec):
         yield f"{text}. They are separate databases, unless they replicate each other"
     else:
         yield f"{text}. If they need the same files, such as the keys of logins, name the volume"

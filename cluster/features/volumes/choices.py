@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition
 from cluster.features.volumes.paths import use_path
-from cluster.locality.databases import is_database_service
+from cluster.locality.databases import may_be_database
 from cluster.locality.homes import home_node, use_volume
 from cluster.locality.left_volumes import with_left
 from cluster.locality.places import is_on_each_node
@@ -74,7 +74,7 @@ def _spread_with(state: ClusterState, is_chosen: Callable[[Storage], bool]) -> _
 
 def _check_may_share(state: ClusterState, service: Service) -> None:
     name = service.spec.name
-    if has_replicas(service.spec) and is_database_service(state, service.spec):
+    if has_replicas(service.spec) and may_be_database(state, service.spec):
         raise FailedPrecondition(
             f"the replicas of the database {name} would all run on the same files",
             f"run `stack service scale {name}=0`, choose again, and scale it to 1",

@@ -13,7 +13,7 @@ from collections.abc import Iterator, Sequence
 from shlex import quote
 from typing import NamedTuple
 
-from cluster.locality.databases import is_database_service
+from cluster.locality.databases import may_be_database
 from cluster.locality.homes import homes_of
 from cluster.locality.mount_conflicts import other_options, other_writers
 from cluster.locality.paths import homes_of_path, is_on_network
@@ -83,7 +83,7 @@ def _spread_replicas(state: ClusterState, service: Service) -> Iterator[Finding]
     name = service.spec.name
     choice = f"stack volume use {quote(split[0].name)} NODE"
     remedy = f"run `{choice}`"
-    if is_database_service(state, service.spec):
+    if may_be_database(state, service.spec):
         remedy = f"run `stack service scale {name}=0 && {choice} && stack service scale {name}=1`"
     elif limit := limit_per_node(service.spec):
         remedy = f"deploy it without {limit}, and {remedy}"

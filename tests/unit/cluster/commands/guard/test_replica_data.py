@@ -60,11 +60,16 @@ def test_a_database_is_not_scaled_on_its_files(send, mount: Mount) -> None:
     assert send(site, server(mount, replicas=3)) == {("replica", mount.source)}
 
 
+@pytest.mark.parametrize("mount", [ROWS, ON_HOST])
+def test_a_database_of_an_unknown_image_is_known_by_its_directory(mount: Mount) -> None:
+    assert Site().lost(server(mount, image="ours:1", replicas=2)) == {("replica", mount.source)}
+
+
 def test_a_database_is_known_by_its_files() -> None:
     site = Site()
-    site.files(server(image="ours:1"))
+    site.files(server(volume(), image="ours:1"))
     site.change("n1", volumes=(NodeVolume(name="data", databases=(".",)),))
-    assert site.lost(server(image="ours:1", replicas=2)) == TWICE
+    assert site.lost(server(volume(), image="ours:1", replicas=2)) == TWICE
 
 
 @pytest.mark.parametrize(
@@ -75,7 +80,7 @@ def test_a_database_is_known_by_its_files() -> None:
         server(volume(role="scratch"), image="redis:7", replicas=3),
         server(volume(target="/etc/redis"), image="redis:7", replicas=3),
         running(server(replicas=2), args=("pg_dump",)),
-        server(image="shop:1", replicas=3),
+        server(volume(), image="shop:1", replicas=3),
         server(update_config=FIRST),
         server(ON_HOST, update_config=FIRST),
     ],
@@ -131,7 +136,9 @@ def test_replicas_that_cannot_fit_the_node_of_their_data_are_refused(limited, mo
     assert site.service("web").spec.replicas == 1
 
 
-@pytest.mark.parametrize("mount", [volume(role="scratch"), ON_NFS, bind("/etc/nginx.conf")])
+@pytest.mark.parametrize(
+    "mount", [volume(role="scratch"), replace(ON_NFS, target="/up"), bind("/etc/nginx.conf")]
+)
 def test_limited_replicas_without_common_data_pass(mount: Mount) -> None:
     assert not Site().lost(one_on_each_node(mounting("web", mount, replicas=2)))
 
