@@ -38,6 +38,7 @@ Outcome = Literal[
     "waits",
     "other data",
     "leaves data",
+    "runs again",
     "restarts",
     "updated",
     "starts",
@@ -51,6 +52,7 @@ _SEVERITIES: Final[Mapping[Outcome, Severity]] = {
     "waits": "warning",
     "other data": "warning",
     "leaves data": "warning",
+    "runs again": "warning",
     "restarts": "warning",
     "updated": "note",
     "starts": "note",
@@ -133,6 +135,8 @@ class _Comparison:
         staying = [task for task in had.values() if task.id not in ended]
         if ending and not staying:
             yield _Fact("stops", "It runs nowhere afterwards.")
+        elif new.job_iteration != old.job_iteration:
+            yield _Fact("runs again", "The job runs again.")
         elif any(map(OutdatedCheck(self._after, new), staying)):
             yield self._of_replaced(new, len(staying))
         yield from self._of_ending(old, ending, staying)

@@ -428,6 +428,30 @@ def test_a_number_cannot_be_confirmed_before_its_own_trial_is_shown(shop: Shop, 
     assert view.watched.wrong == []
 
 
+def test_a_rollback_shows_the_volume_that_changes_first(shop: Shop, view: View) -> None:
+    group = shop.group
+    for volume, others in (("old", {}), ("new", {"extra": lean()})):
+        services = {"app": {**lean(**QUICK), "volumes": [f"{volume}:/data"]}, **others}
+        file = group.compose_file({"services": services, "volumes": {volume: {}}})
+        options = ("--stable", "0", "--resolve-image", "never", "--accept", "old")
+        group.stack("deploy", *options, "-c", file, "swap")
+    change = "It gets volume swap_old at /data, in place of volume swap_new."
+    [container] = group.wait_running("swap_app", 1)
+    with group.unchanged("swap_app", "swap_extra"):
+        view.go(shop.service("swap_app"), "1 of 1")
+        view.ask("Roll back", change)
+        view.cancel()
+        view.go("stacks/swap", "Revision 2")
+        view.ask("Roll back to this", change, "It is removed. swap_extra.1 stops.")
+        view.cancel()
+        group.enter(container, "touch", "/data/new")
+        trial = "/stackyard/services/swap_app/rollback/try"
+        wait_for("the report of the write", lambda: group.api("POST", trial)["Refusals"])
+        view.is_refused("Roll back to this", because="which stays in volume swap_new")
+    group.stack("rm", "swap")
+    group.stack("volume", "rm", "--yes", "swap_old", "swap_new")
+
+
 @dataclass
 class Asked:
     """The stacks `asked` and `loose`, which have written all their data on `host`."""
@@ -446,7 +470,7 @@ class Asked:
         return "" if done.returncode else done.stdout.strip()
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def asked(shop: Shop) -> Iterator[Asked]:
     """PostgreSQL on a path that two nodes have, and services on a named and an anonymous volume.
 
@@ -482,9 +506,15 @@ def asked(shop: Shop) -> Iterator[Asked]:
         group.lab.enter(one, "rm", "-rf", "/srv/asked")
 
 
-def test_scaling_shows_its_refusal_its_warning_and_the_place_of_the_data_first(
+def test_scaling_and_draining_say_first_what_they_do_to_data(
     shop: Shop, view: View, asked: Asked
 ) -> None:
+    check_scaling(shop, view, asked)
+    check_drain(shop, view, asked)
+
+
+def check_scaling(shop: Shop, view: View, asked: Asked) -> None:
+    """The question shows a refusal, a warning and the place of the data while nothing has changed."""
     group = shop.group
     table = f"{PSQL} -c 'create table items as select generate_series(1, 100)' -c 'select 1'"
     wait_for("PostgreSQL to serve", lambda: asked.run("asked_db", table))
@@ -510,33 +540,8 @@ def test_scaling_shows_its_refusal_its_warning_and_the_place_of_the_data_first(
     assert view.watched.wrong == []
 
 
-def test_a_rollback_shows_the_volume_that_changes_first(shop: Shop, view: View) -> None:
-    group = shop.group
-    for volume, others in (("old", {}), ("new", {"extra": lean()})):
-        services = {"app": {**lean(**QUICK), "volumes": [f"{volume}:/data"]}, **others}
-        file = group.compose_file({"services": services, "volumes": {volume: {}}})
-        options = ("--stable", "0", "--resolve-image", "never", "--accept", "old")
-        group.stack("deploy", *options, "-c", file, "swap")
-    change = "It gets volume swap_old at /data, in place of volume swap_new."
-    [container] = group.wait_running("swap_app", 1)
-    with group.unchanged("swap_app", "swap_extra"):
-        view.go(shop.service("swap_app"), "1 of 1")
-        view.ask("Roll back", change)
-        view.cancel()
-        view.go("stacks/swap", "Revision 2")
-        view.ask("Roll back to this", change, "It is removed. swap_extra.1 stops.")
-        view.cancel()
-        group.enter(container, "touch", "/data/new")
-        trial = "/stackyard/services/swap_app/rollback/try"
-        wait_for("the report of the write", lambda: group.api("POST", trial)["Refusals"])
-        view.is_refused("Roll back to this", because="which stays in volume swap_new")
-    group.stack("rm", "swap")
-    group.stack("volume", "rm", "--yes", "swap_old", "swap_new")
-
-
-def test_a_drain_names_what_stops_and_moves_and_takes_anonymous_data_along(
-    shop: Shop, view: View, asked: Asked
-) -> None:
+def check_drain(shop: Shop, view: View, asked: Asked) -> None:
+    """The question and the overview name what stops and moves, and anonymous data goes along."""
     group = shop.group
     name = f"h{asked.host}"
     [before] = group.wait_running("loose_notes", 1)

@@ -25,6 +25,6 @@ function Answer({ Refusals: refusals = [], WayOut: wayOut, Effects: effects, War
   return html`
     <h3>What would happen</h3>
     ${warnings.map((text) => html`<p key=${text} class="notice warn inside">${withCode(sentence(text))}</p>`)}
-    <${EffectList} effects=${worstFirst(effects)} none="No task stops or starts now." />
+    <${EffectList} effects=${worstFirst(effects)} none="No running task is affected." />
   `;
 }

@@ -221,6 +221,12 @@ async def test_a_rollback_says_whether_the_service_is_down_meanwhile(
     assert (await shop.effects(ROLL_BACK_SERVICE))["shop_web"][0] == outcome
 
 
+async def test_a_rollback_says_that_a_job_runs_again(shop: Shop) -> None:
+    for image in ("app:1", "app:2"):
+        await shop.deploy(service(image=image) | {"Mode": {"ReplicatedJob": {}}})
+    assert (await shop.effects(ROLL_BACK_SERVICE))["shop_web"][0] == "runs again"
+
+
 async def test_a_trial_is_refused_while_another_client_deploys(shop: Shop) -> None:
     await shop.deploy(service(image="app:1"))
     await shop.deploy(service(image="app:2"))
