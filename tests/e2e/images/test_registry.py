@@ -182,24 +182,26 @@ def test_a_stored_image_outlasts_its_login_its_registry_and_its_node(
 
 
 @pytest.mark.variant(of="test_pull_chooses_the_image_and_rmi_removes_it")
-def test_a_forced_update_pulls_the_current_image_of_a_tag(
+def test_a_forced_update_pulls_the_current_image_of_a_tag_except_for_a_database(
     cluster: Cluster, registry: Registry
 ) -> None:
     """As clients do it that resolve no tags, docker-py among them."""
     create = ("service", "create", "--quiet", "--no-resolve-image", "--with-registry-auth")
-    cluster.docker(*create, "--name", "web", image(registry))
-    (first,) = cluster.wait_running("web", 1)
+    cluster.docker(*create, "--name", "web", "--constraint", "node.hostname==h2", image(registry))
+    of_db = ("--name", "db", "--constraint", "node.hostname==h3", "--stop-grace-period", "0s")
+    server = ("--entrypoint", "sh", image(registry), "-c", "sleep 600; redis-server")
+    cluster.docker(*create, "--detach", *of_db, *server)
+    first = {name: cluster.wait_running(name, 1)[0].id for name in ("web", "db")}
     push(cluster, registry, "2")
     cluster.docker("pull", "--quiet", image(registry, "2"))
     cluster.docker("tag", image(registry, "2"), image(registry))
     cluster.docker("push", "--quiet", image(registry))
     cluster.docker("rmi", image(registry), image(registry, "2"))
-    cluster.docker("service", "update", "--quiet", "--force", "--no-resolve-image", "web")
-    (second,) = cluster.wait_running("web", 1, without=[first.id])
-    labels = cluster.lab.engine(second.host, "GET", f"/containers/{second.id}/json")["Config"][
-        "Labels"
-    ]
-    assert labels["tag"] == "2"
+    for name, tag in (("web", "2"), ("db", None)):
+        cluster.docker("service", "update", "--detach", "--force", "--no-resolve-image", name)
+        (second,) = cluster.wait_running(name, 1, without=[first[name]])
+        inspected = cluster.lab.engine(second.host, "GET", f"/containers/{second.id}/json")
+        assert inspected["Config"]["Labels"].get("tag") == tag
 
 
 def assert_hides(registry: Registry, text: str, place: str) -> None:

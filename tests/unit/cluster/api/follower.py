@@ -12,6 +12,7 @@ class Follower(MemoryNode):
     """A manager whose leader gives one answer to everything."""
 
     answer: tuple[int, bytes] | None = None
+    forwarded: ForwardRequest | None = None
 
     def store(self) -> ClusterStore:
         if self.answer is not None:
@@ -26,6 +27,7 @@ class Follower(MemoryNode):
 
     async def forward(self, request: ForwardRequest) -> AsyncGenerator[ForwardPart]:
         assert self.answer is not None, request
+        self.forwarded = request
         status, body = self.answer
         yield ForwardPart(status=status, headers=(("Content-Type", "application/json"),))
         if body:

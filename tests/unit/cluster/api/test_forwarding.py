@@ -34,3 +34,12 @@ async def test_the_client_gets_the_leaders_answer(tmp_path: Path) -> None:
         node.answer = 200, b'{"NodeID":"two"}'
         found = await client("POST", "/stackyard/volumes/data/use?node=two")
     assert found == (200, {"NodeID": "two"})
+
+
+async def test_the_leader_learns_that_a_request_is_of_dockers_client(tmp_path: Path) -> None:
+    node = Follower()
+    async with cluster_client(HeaderClient, node, ManualClock(), tmp_path) as client:
+        node.answer = 201, b"{}"
+        await client("POST", "/services/create", {}, **{"User-Agent": "Docker-Client/28.2.2"})
+    assert node.forwarded is not None
+    assert ("User-Agent", "Docker-Client/28.2.2") in node.forwarded.headers
