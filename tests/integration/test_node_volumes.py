@@ -110,6 +110,17 @@ async def test_a_container_that_binds_the_directory_of_a_volume_is_its_writer(
     engine.api("DELETE", "/volumes/in-place")
 
 
+async def test_only_the_nodes_own_removals_are_reported_as_such(engine: RealEngine) -> None:
+    for name in ("pruned", "removed"):
+        engine.api("POST", "/volumes/create", {"Name": name})
+    async with Engine(engine.socket) as client:
+        volumes = NodeVolumes(client, SlotVolumes(client, "").adoptions)
+        async with volumes.changes() as changes, asyncio.timeout(60):
+            engine.api("DELETE", "/volumes/pruned")
+            await client.remove_volume("removed")
+            assert await anext(name async for name in changes if name) == "removed"
+
+
 async def test_a_volume_that_the_node_has_just_removed_itself_counts_as_removed(
     engine: RealEngine, tmp_path: Path
 ) -> None:

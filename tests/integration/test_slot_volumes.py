@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from cluster.engine.engine import Engine
 from cluster.executor.slots import slot_volumes
 from cluster.executor.volumes.node_volumes import NodeVolumes
+from cluster.locality.vanished import NEEDED_VOLUMES_LABEL
 from cluster.model.ids import TaskId
 from cluster.model.services.container import Mount
 from cluster.model.services.service import TaskExtensions
@@ -293,3 +294,13 @@ async def test_the_volume_of_another_stack_is_not_mounted(
     async with a_slot(engine, tmp_path) as slot:
         failed = await slot.node.reaches(S.FAILED, slot.assign(slot.task(1)).id)
         assert f"volume {DATA} on this node was not made for this service" in failed.error
+
+
+async def test_no_empty_volume_is_made_in_place_of_one_that_the_leader_expects(
+    engine: RealEngine, tmp_path: Path
+) -> None:
+    async with a_slot(engine, tmp_path) as slot:
+        task = slot.assign(slot.task(1, {**OF_STACK, NEEDED_VOLUMES_LABEL: DATA}))
+        status = await slot.node.reaches(S.REJECTED, task.id)
+        assert f"volume {DATA} is missing on this node" in status.error
+        assert not volume_names(engine)
