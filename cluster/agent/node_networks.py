@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from cluster.engine.network_process import NetworkProcessClient, NetworkProcessFailure
 from cluster.errors import ClusterError, FailedPrecondition, Unavailable
 from cluster.model.ids import NetworkId, TaskId
-from cluster.model.networks.network_view import NetworkView, NodeView
+from cluster.model.networks.network_view import NetworkView, NodeView, ReservedNames
 from cluster.model.networks.network_view_change import ViewChange, merge, only_adds_backends
 from cluster.model.networks.port_guard import ContainerGuards
 from cluster.model.tasks.hooks import extensions_of
@@ -58,10 +58,10 @@ IsWanted = Callable[[NetworkId], bool]
 """Whether a network is in this node's view; it may change at any time."""
 
 
-RemoveUnused = Callable[[IsWanted], Awaitable[None]]
+RemoveUnused = Callable[[IsWanted, ReservedNames], Awaitable[None]]
 """Removes the networks from the node's engine that are not wanted; each is checked right before.
 
-A `ClusterError` means that some are left.
+It also reserves names, and frees all others. A `ClusterError` means that some work is left.
 """
 
 
@@ -109,6 +109,8 @@ class NodeNetworks:
         self._view = merge(self._view, change)
         if before is None or _ids(before) - _ids(self._view):
             self._has_lost_networks = True
+        if before is not None and before.reserved != self._view.reserved:
+            self._removal_due.set()
         if before is None or not only_adds_backends(before, change):
             self._is_urgent.set()
         self._apply_due.set()
@@ -269,7 +271,7 @@ class NodeNetworks:
         self._view = None
         if self.is_available():
             await self._process.put_view(NodeView(own_index=0, own_address=""))
-            await self._remove_unused(lambda _: False)
+            await self._remove_unused(lambda _: False, {})
             # Again, since endpoints that the engine has lost kept the rules until now.
             await self._process.put_view(NodeView(own_index=0, own_address=""))
 
@@ -334,8 +336,9 @@ class NodeNetworks:
         while True:
             await wait_at_most(RETRY_PAUSE_S if has_leftovers else None, self._removal_due.wait())
             self._removal_due.clear()
+            reserved = self._view.reserved if self._view is not None else {}
             try:
-                await self._remove_unused(self._is_wanted)
+                await self._remove_unused(self._is_wanted, reserved)
             except ClusterError as error:
                 if not has_leftovers:
                     log.info("cannot remove unused networks yet", reason=str(error))

@@ -10,7 +10,13 @@ from typing import Any
 from cluster.api.convert.networks import DEFAULT_DRIVER
 from cluster.model.meta import Meta
 from cluster.model.networks.network import Ipam, IpamConfig, Network, NetworkAllocation, NetworkSpec
-from cluster.model.networks.network_view import DRIVER_NAME, NETWORK_OPTION, NetworkView, NodeView
+from cluster.model.networks.network_view import (
+    DRIVER_NAME,
+    NETWORK_OPTION,
+    STACK_LABEL,
+    NetworkView,
+    NodeView,
+)
 
 
 def networks_of_worker(view: NodeView | None) -> tuple[Network, ...]:
@@ -32,6 +38,11 @@ def find_worker_network(networks: Iterable[Network], text: str) -> Network | Non
 def represents_cluster_network(local: Mapping[str, Any]) -> bool:
     """Whether an engine's network is only the local part of a cluster network."""
     return local.get("Driver") == DRIVER_NAME and NETWORK_OPTION in (local.get("Options") or {})
+
+
+def is_made_by_cluster(local: Mapping[str, Any]) -> bool:
+    """Whether an engine's network is a part of a cluster network, or reserves the name of one."""
+    return represents_cluster_network(local) or STACK_LABEL in (local.get("Labels") or ())
 
 
 def _network(view: NetworkView, *, is_ingress: bool) -> Network:

@@ -14,7 +14,7 @@ that is attached to a network without being a task.
 """
 
 from bisect import insort
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from operator import attrgetter
 from typing import Final, NamedTuple
 
@@ -37,6 +37,8 @@ from cluster.dispatcher.network_endpoints import (
     task_endpoints,
 )
 from cluster.dispatcher.published_ports import guarded_ports_of, published_ports
+from cluster.locality.reserved_networks import reserved_names
+from cluster.model.cluster import Cluster
 from cluster.model.ids import NetworkId, NodeId, ServiceId, TaskId
 from cluster.model.networks.attachment import Attachment
 from cluster.model.networks.encryption import encryption_port
@@ -102,6 +104,7 @@ class NetworkViews:
         self._peers = {peer.index: peer for peer in map(peer_of, state.nodes) if peer}
         self._nodes = {node.id: node for node in state.nodes}  # as of their last move
         self._ring = sorted(self._peers)  # the indexes, in which neighbours are found
+        self._reserved = reserved_names(state)
         # The following are caches.
         self._peers_cache: dict[NodeId | None, _Peers] = {}  # by node, and for all hubs under None
         self._ports: tuple[PublishedPort, ...] | None = None
@@ -113,7 +116,7 @@ class NetworkViews:
             self._update_service(None, service)
         self._update_removed(state.tasks)
 
-    def apply(self, changes: Iterable[Change], state: ClusterState) -> AffectedNodes:
+    def apply(self, changes: Sequence[Change], state: ClusterState) -> AffectedNodes:
         """Drop the cached parts that the changes alter, and return the affected nodes.
 
         Args:
@@ -167,6 +170,7 @@ class NetworkViews:
             network_now = state.network(network_id)
             is_all = is_all or (network_now is not None and network_now.spec.ingress)
             nodes |= self.nodes_in(network_id)
+        nodes |= self._update_reserved(changes, before)
         moved = [
             one
             for one in changed_nodes
@@ -177,6 +181,14 @@ class NetworkViews:
             is_all=is_all or _OPEN_TO_NODES in networks,
             later=self._record_moves(moved, before) if moved else frozenset(),
         )
+
+    def _update_reserved(self, changes: Iterable[Change], before: ClusterState) -> set[NodeId]:
+        """Find anew which names the nodes reserve, and return those for which that has changed."""
+        if not any(_concerns_data(change, before, self.state) for change in changes):
+            return set()
+        old = self._reserved
+        self._reserved = reserved_names(self.state)
+        return {one for one in {*old, *self._reserved} if old.get(one) != self._reserved.get(one)}
 
     def _apply_task(self, task_id: TaskId, node_id: NodeId, before: ClusterState) -> set[NetworkId]:
         """Record a task's change; return the networks it alters, or its node joins or leaves."""
@@ -213,6 +225,7 @@ class NetworkViews:
             ingress=self._ingress(state, node, peers.ingress_addresses),
             data_port=data_port,
             encryption_port=wireguard_port,
+            reserved=self._reserved.get(node_id, {}),
         )
 
     def _record_moves(self, moved: list[NodeId], before: ClusterState) -> frozenset[NodeId]:
@@ -476,6 +489,15 @@ def _tasks_near_silent(
     slots = {place_key(task.service_id, task.place) for task in tasks if task is not None}
     at_work = (task for slot in sorted(slots) for task in state.tasks.find("load", slot))
     return {task.id: task.node_id for task in at_work}
+
+
+def _concerns_data(change: Change, before: ClusterState, state: ClusterState) -> bool:
+    """Whether a change may alter where stacks have data, or which networks they have."""
+    if isinstance(change.item, Node):
+        old = before.node(change.item.id)
+        new = state.node(change.item.id)
+        return old is None or new is None or old.volumes != new.volumes
+    return isinstance(change.item, Cluster | Service | Network)
 
 
 def _has_new_key(before: Node | None, node: Node) -> bool:

@@ -322,6 +322,14 @@ class Engine:
         )
         return str(created["Id"])
 
+    async def reserve_network_name(self, name: str, labels: Mapping[str, str]) -> None:
+        """Create a network that is only a configuration, which nothing joins and no prune takes."""
+        body = {"Name": name, "ConfigOnly": True, "CheckDuplicate": True, "Labels": dict(labels)}
+        # The SDK has no argument for such a network.
+        answer = await self._client.request("POST", "/networks/create", content=body)
+        if answer.status != HTTPStatus.CREATED:
+            raise response_error(answer.status, answer.body)
+
     async def remove_network(self, network: str) -> None:
         """Remove a network.
 

@@ -6,11 +6,14 @@ engine's driver for them.
 The engine lets the containers of one of its networks find each other by their host names, and all
 stacks share the ingress network. So a task that needs an interface there joins a private network of
 the engine, which lasts as long as its container. ``stack-netd`` takes all of them for one network.
+
+To *reserve* the name of a network is to keep a network of that name which nothing can join.
+`cluster.locality.reserved_networks` says where and why.
 """
 
 import asyncio
 from collections.abc import Callable, Mapping
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 from cluster.engine.engine import Engine
 from cluster.errors import (
@@ -29,13 +32,18 @@ from cluster.model.networks.network_view import (
     DRIVER_NAME,
     NETWORK_OPTION,
     SHORT_ID,
+    STACK_LABEL,
     NetworkView,
+    ReservedNames,
 )
 from cluster.model.networks.port_guard import ContainerGuards
 from cluster.model.tasks.task import Task
 from cluster.runtime.log import log
 from stack.engine_api.phrases import NETWORK_NAME_TAKEN
 from stack.engine_api.well_known import TASK_ID_LABEL
+
+_COMPOSE_KEY_LABEL: Final = "com.docker.compose.network"
+"""Compose fails on a network in which this label is not its own, and shows the value."""
 
 
 class NetworkSource(Protocol):
@@ -144,7 +152,7 @@ class EngineNetworks:
         endpoints, and cannot remove the network until it is restarted. Such a network is empty and
         may stay; the new one gets a unique name.
         """
-        if not _is_ours(former):
+        if not (_is_ours(former) or _is_reservation(former)):
             short_id = former["Id"][:SHORT_ID]
             raise FailedPrecondition(
                 f"network {network.name}: this node's engine {NETWORK_NAME_TAKEN} "
@@ -206,24 +214,40 @@ class EngineNetworks:
                 else:
                     log.info("container disconnected", **facts)
 
-    async def remove_unused(self, is_wanted: Callable[[NetworkId], bool]) -> None:
-        """Remove the networks of any cluster for which `is_wanted` returns False.
+    async def remove_unused(
+        self, is_wanted: Callable[[NetworkId], bool], reserved: ReservedNames | None = None
+    ) -> None:
+        """Remove the networks of any cluster that are not wanted, and reserve only these names.
 
         Raises:
-            ClusterError: some are left; retry later.
+            ClusterError: some are left, or not reserved yet; retry later.
         """
         failure: ClusterError | None = None
         async with self._lock:
-            for found in await self._engine.list_networks({"label": [CLUSTER_LABEL]}):
+            listed = await self._engine.list_networks({"label": [CLUSTER_LABEL]})
+            stacks = _stacks_by_name(reserved or {}, listed)
+            for found in listed:
                 network_id = (found.get("Options") or {}).get(NETWORK_OPTION, "")
-                if not _is_ours(found) or is_wanted(network_id):
+                is_unused = _is_ours(found) and not is_wanted(network_id)
+                is_released = _is_reservation(found) and found["Name"] not in stacks
+                if not (is_unused or is_released):
                     continue
                 try:
                     await self._remove(found["Id"])
                 except ClusterError as error:
                     failure = error
+            await self._reserve(stacks)
         if failure is not None:
             raise failure
+
+    async def _reserve(self, stacks: Mapping[str, str]) -> None:
+        """Reserve those of these names that no network has, each for its stack."""
+        listed = await self._engine.list_networks({}) if stacks else []
+        for name in sorted(stacks.keys() - {found["Name"] for found in listed}):
+            stack = stacks[name]
+            reason = f"reserved, as this node has or had data of the stack {stack}"
+            labels = {CLUSTER_LABEL: self._cluster_id, STACK_LABEL: stack}
+            await self._engine.reserve_network_name(name, {**labels, _COMPOSE_KEY_LABEL: reason})
 
     async def _remove(self, network_id: str) -> None:
         try:
@@ -234,8 +258,22 @@ class EngineNetworks:
             raise FailedPrecondition(str(error)) from error
 
 
+def _stacks_by_name(reserved: ReservedNames, listed: list[dict[str, Any]]) -> dict[str, str]:
+    """Return the names to reserve, each with its stack; `listed` are the cluster's networks."""
+    stacks = {name: stack for stack, names in reserved.items() for name in names}
+    for network in listed:
+        stack = network["Labels"].get(STACK_LABEL, "")
+        if stack in reserved and not reserved[stack]:
+            stacks[network["Name"]] = stack
+    return stacks
+
+
 def _address_in(endpoint: Mapping[str, Any]) -> str:
     return str((endpoint.get("DriverOpts") or {}).get(ADDRESS_OPTION, ""))
+
+
+def _is_reservation(network: dict[str, Any]) -> bool:
+    return bool(network.get("ConfigOnly")) and STACK_LABEL in (network.get("Labels") or ())
 
 
 def _is_ours(network: dict[str, Any]) -> bool:

@@ -155,7 +155,8 @@ def begin_transfer(
     """Record that a volume's data is on `source` and that `target` receives it, and hold it."""
     home = homes_of(tx.state).get(name) or _home(source)
     former_nodes = (*_without(home.former_nodes, target.id), target.id)
-    set_home(tx, name, replace(home, former_nodes=former_nodes, hold=hold))
+    home = replace(home, former_nodes=former_nodes, old_copies=_copies_off(home, target))
+    set_home(tx, name, replace(home, hold=hold))
 
 
 def load_target(state: ClusterState, name: str, node: Node | None) -> Node:
@@ -326,7 +327,14 @@ def _home(node: Node, former: VolumeHome | None = None) -> VolumeHome:
     """Return a home on `node`; the data on the `former` one becomes an old copy."""
     known = (*former.former_nodes, former.node_id) if former is not None else ()
     former_nodes = _without(tuple(dict.fromkeys(known)), node.id)
-    return VolumeHome(node_id=node.id, node_name=node.shown_name, former_nodes=former_nodes)
+    home = VolumeHome(node_id=node.id, node_name=node.shown_name, former_nodes=former_nodes)
+    return home if former is None else replace(home, old_copies=_copies_off(former, node))
+
+
+def _copies_off(home: VolumeHome, node: Node) -> tuple[LeftVolume, ...]:
+    """Return the records of a volume's old copies on other nodes."""
+    others = (one for one in home.old_copies if one.node_id != node.id)
+    return tuple(one for one in others if one.node_name != node.hostname)
 
 
 def _with_history_of(home: VolumeHome, former: VolumeHome) -> VolumeHome:

@@ -81,11 +81,12 @@ def _in_doubt(home: VolumeHome, now: Timestamp) -> VolumeHome:
     """Return a home that is marked as in doubt.
 
     Since the backup, the volume may have been created, and an old copy may have become the current
-    data. So `may_create` and `former_nodes` are reset.
+    data. So `may_create` and what is known of old copies are reset.
     """
     if home.is_awaited:
         return home
-    return replace(home, may_create=False, former_nodes=(), doubt=HomeDoubt(since=now))
+    doubt = HomeDoubt(since=now)
+    return replace(home, may_create=False, former_nodes=(), old_copies=(), doubt=doubt)
 
 
 def _unrecorded_homes(state: ClusterState, now: Timestamp) -> dict[str, VolumeHome]:

@@ -3,9 +3,10 @@
 It reads the list of ``GET /stackyard/volumes``. The client chooses with it, and the leader checks
 each removal again, as data may have moved while the user was asked.
 
-An old copy (``Use`` is "copy") is what a move of a volume leaves on the former node. The home is
-the node with the current data. Only old copies and scratch volumes are *spare*: any other volume
-may be the only data of a removed service, or of a project that the cluster does not know.
+An old copy (``Use`` is "copy") is what a move of a volume leaves on the former node, where it
+gets another name. The home is the node with the current data. Only old copies and scratch volumes
+are *spare*: any other volume may be the only data of a removed service, or of a project that the
+cluster does not know.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -23,7 +24,12 @@ def spare_volumes(volumes: Sequence[Listed]) -> Iterator[tuple[Listed, str]]:
     }
     for volume in volumes:
         if volume["Use"] == "copy" or _is_unused_scratch(volume):
-            yield volume, _reason_to_keep(volume, homes.get(volume["Name"]))
+            yield volume, _reason_to_keep(volume, homes.get(original_name(volume)))
+
+
+def original_name(volume: Listed) -> str:
+    """Return the name of a volume, or for an old copy that of the volume which has moved."""
+    return str(volume.get("CopyOf", volume["Name"]))
 
 
 def _is_unused_scratch(volume: Listed) -> bool:
@@ -33,7 +39,7 @@ def _is_unused_scratch(volume: Listed) -> bool:
 
 def _reason_to_keep(volume: Listed, home: Listed | None) -> str:
     """Return why a spare volume must stay; `home` is the entry with the data of that name."""
-    if volume.get("IsInDoubt"):
+    if volume.get("IsInDoubt") or (home and home.get("IsInDoubt")):
         return "since the cluster was restored, it may be the newest data"
     if volume["Use"] == "copy":
         return "" if home and _is_reachable(home) else "the data itself is out of reach"

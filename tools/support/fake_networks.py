@@ -5,7 +5,7 @@ from collections.abc import Mapping
 
 from cluster.agent.node_networks import IsWanted, NodeNetworks
 from cluster.errors import Unavailable
-from cluster.model.networks.network_view import NodeView
+from cluster.model.networks.network_view import NodeView, ReservedNames
 
 
 class FakeNetworkProcess:
@@ -45,7 +45,7 @@ class FakeNetworkProcess:
         self.has_ended.clear()
 
 
-async def nothing_to_remove(is_wanted: IsWanted) -> None:
+async def nothing_to_remove(is_wanted: IsWanted, reserved: ReservedNames) -> None:
     """Stand for an engine that keeps no networks."""
 
 

@@ -27,6 +27,7 @@ from cluster.api.routes.pruning import is_used
 from cluster.api.routing import Routes
 from cluster.api.worker_networks import (
     find_worker_network,
+    is_made_by_cluster,
     networks_of_worker,
     represents_cluster_network,
 )
@@ -67,7 +68,7 @@ async def list_networks(api: RequestContext, request: ApiRequest) -> web.StreamR
     if answer.status != HTTPStatus.OK:
         reason = answer.json().get("message", "the local engine refused")
         return message_response(answer.status, str(reason))
-    return json_response(clusters + [n for n in answer.json() if not represents_cluster_network(n)])
+    return json_response(clusters + [n for n in answer.json() if not is_made_by_cluster(n)])
 
 
 @ROUTES.add("GET", "/networks/{id}", owner="both", tokens="stack", dashboard="look")
@@ -236,5 +237,5 @@ async def is_local_name(api: RequestContext, name: str) -> bool:
     filters = quote(msgspec.json.encode({"name": [name]}).decode())
     answer = await api.engine.request("GET", f"/networks?filters={filters}")
     return answer.status == HTTPStatus.OK and any(
-        n.get("Name") == name and not represents_cluster_network(n) for n in answer.json()
+        n.get("Name") == name and not is_made_by_cluster(n) for n in answer.json()
     )

@@ -23,7 +23,7 @@ from cluster.api.local_node import LeaderRequired
 from cluster.api.passthrough import pass_through
 from cluster.api.request import ApiRequest
 from cluster.api.routing import NOT_AUDITED, Routes
-from cluster.api.worker_networks import represents_cluster_network
+from cluster.api.worker_networks import is_made_by_cluster
 from cluster.engine.api_version import ApiVersion
 from cluster.engine.client import EngineClient
 from cluster.errors import InvalidArgument, Unavailable
@@ -101,7 +101,7 @@ async def _prune_in_engine(
         raise Unavailable("the local engine could not list its networks")
     names = []
     for network in answer.json():
-        if represents_cluster_network(network) or network["Name"] == _GATEWAY:
+        if is_made_by_cluster(network) or network["Name"] == _GATEWAY:
             continue
         created_s = int(datetime.datetime.fromisoformat(network["Created"]).timestamp())
         is_old = before is None or created_s * SECOND_NS < before

@@ -17,6 +17,7 @@ from cluster.model.networks.encryption import is_encrypted
 from cluster.model.networks.ipv6_endpoint import ipv6_options, resolver_address
 from cluster.model.services.endpoint import NetworkAttachment
 from cluster.model.spec_struct import Json, kept
+from cluster.model.stack import stack_of
 from cluster.model.tasks.task import Task
 from stack.engine_api.well_known import PREDEFINED_NETWORKS
 
@@ -39,13 +40,16 @@ class JoinedNetwork(NamedTuple):
 
 def network_request(network: network_view.NetworkView, cluster_id: ClusterId) -> Json:
     """Return the body of ``POST /networks/create`` for a network of the cluster."""
+    labels: dict[str, str] = {CLUSTER_LABEL: cluster_id}
+    if stack := stack_of(network.labels):
+        labels[network_view.STACK_LABEL] = stack
     return {
         "Name": network.name,
         "Driver": network_view.DRIVER_NAME,
         "Internal": network.is_internal,
         "IPAM": {"Driver": "null"},
         "Options": {network_view.NETWORK_OPTION: network.id},
-        "Labels": {CLUSTER_LABEL: cluster_id},
+        "Labels": labels,
     }
 
 

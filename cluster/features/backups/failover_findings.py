@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from cluster.features.backups.rules.leases import SAFE_MANAGERS
 from cluster.features.backups.rules.thinning import DAY_NS
-from cluster.features.volumes.asides import asides_on, undo_command
+from cluster.features.volumes.asides import replaced_data, undo_command
 from cluster.locality.homes import homes_of, left_volumes
 from cluster.locality.left_volumes import aside_name
 from cluster.locality.twins import twins_in_failover
@@ -86,7 +86,7 @@ def _cost(state: ClusterState, name: str, failover: Failover) -> Cost:
     earliest = aside_name(name, failover.taken_at)
     kept = [
         aside.name
-        for aside in asides_on(state.nodes)
+        for aside in replaced_data(state)
         if aside.former == name and aside.node.shown_name == failover.node_name
         if not aside.until and aside.name >= earliest
     ]

@@ -25,6 +25,7 @@ from cluster.features.backups.rules.obstacles import (
 from cluster.features.volumes.asides import kept_until
 from cluster.locality.caches import is_cache
 from cluster.locality.homes import homes_of, left_volumes
+from cluster.locality.old_copies import is_old_copy
 from cluster.locality.renewal import is_dispensable
 from cluster.locality.storage import Storage, storage_map
 from cluster.model.ids import NodeId
@@ -157,7 +158,7 @@ def _aside(
     of_anonymous = []
     for volume in node.volumes or ():
         former = volume.labels.get(ASIDE_LABEL)  # the name that it had before
-        if former is None or volume.name in told:
+        if former is None or volume.name in told or is_old_copy(state, volume, node):
             continue
         if until := kept_until(volume.labels):
             text = f"volume {volume.name} keeps what a restore replaced, until {time_text(until)}"
@@ -184,8 +185,9 @@ def _aside(
 
 
 def _left_places(state: ClusterState) -> set[tuple[str, NodeId]]:
-    """Return the name and node of each volume that is still to be set aside."""
-    return {(left.name, node.id) for left, node in left_volumes(state)}
+    """Return the name and node of each volume that is still to be set aside, except old copies."""
+    old_copies = {record for home in homes_of(state).values() for record in home.old_copies}
+    return {(left.name, node.id) for left, node in left_volumes(state) if left not in old_copies}
 
 
 def _anonymous_places(state: ClusterState) -> dict[str, str]:

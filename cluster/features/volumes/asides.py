@@ -2,6 +2,7 @@
 
 An *aside* is a volume that keeps such data. Its name ends with the time of the restore, its
 *stamp*. The asides that a lost node makes when it returns are kept until a user removes them.
+So are the old copies of moved volumes (`cluster.locality.old_copies`).
 """
 
 import functools
@@ -12,6 +13,7 @@ from cluster.errors import RUN_AGAIN, FailedPrecondition, NotFound, Unavailable
 from cluster.locality.exchanges import exchanges_in, exchanges_on
 from cluster.locality.homes import left_volumes
 from cluster.locality.left_volumes import aside_name, aside_stem
+from cluster.locality.old_copies import is_being_set_aside, old_copy_on
 from cluster.model.ids import VOLUME_NAME, NodeId
 from cluster.model.nodes.node import Node
 from cluster.model.spec_struct import Labels
@@ -89,6 +91,24 @@ def asides_on(nodes: Table[Node]) -> Sequence[Aside]:
     return sorted(found, key=lambda aside: (aside.stamp, aside.name))
 
 
+def replaced_data(state: ClusterState) -> list[Aside]:
+    """Return the asides that are no old copies, the oldest first."""
+    every = asides_on(state.nodes)
+    return [one for one in every if old_copy_on(state, one.former, one.node) != one.name]
+
+
+def check_no_old_copy(state: ClusterState, name: str, node: Node) -> None:
+    """Refuse to let services begin empty on a node where the user may expect the old copy."""
+    if is_being_set_aside(state, name, node):
+        raise Unavailable(f"{node.shown_name} is setting its old copy of {name} aside", RUN_AGAIN)
+    if aside := old_copy_on(state, name, node):
+        raise FailedPrecondition(
+            f"{node.shown_name} has set its old copy of volume {name} aside",
+            f"go on with that data with `{undo_command(aside)}`, or remove it with `stack volume"
+            f" rm {aside}` to begin empty",
+        )
+
+
 def expired_asides(state: ClusterState, now: Timestamp) -> list[Aside]:
     """Return the asides that are to be deleted now; none that a service, restore or pin needs."""
     expired: list[Aside] = []
@@ -113,7 +133,10 @@ def set_aside_together(state: ClusterState, name: str) -> list[Aside]:
     Raises:
         ClusterError: there are none, or not all of them can be brought back.
     """
-    every = asides_on(state.nodes)
+    every = replaced_data(state)
+    old_copies = [aside for aside in asides_on(state.nodes) if aside not in every]
+    if any(aside.name == name for aside in old_copies):
+        every = old_copies
     named = [aside for aside in every if name in (aside.name, aside.former)]
     if not named:
         raise NotFound(

@@ -14,6 +14,7 @@ from cluster.features.volumes.path_table import table_of
 from cluster.features.volumes.paths import kept_paths
 from cluster.locality.homes import homes_of, left_volumes
 from cluster.locality.left_volumes import aside_time
+from cluster.locality.old_copies import is_old_copy
 from cluster.locality.places import VolumePlaces
 from cluster.locality.renewal import (
     is_dispensable,
@@ -59,6 +60,10 @@ def volumes_json(state: ClusterState, now: Timestamp, sizes: Sizes) -> list[dict
                 name, node.id, home, places, is_per_node=name in per_node, is_needed=name in needed
             )
             entry = _volume_json(volume, node, use, services.get(name, ()))
+            if name not in services and is_old_copy(state, volume, node):
+                former = volume.labels[ASIDE_LABEL]
+                entry |= {"Use": "copy", "CopyOf": former}
+                entry["Services"] = sorted(services.get(former, ()))
             if home is not None and home.node_id == node.id and use != "data":
                 entry["IsHome"] = True  # a single task would run here again
             if (size := sizes.get(node.id, {}).get(name)) is not None:
@@ -222,7 +227,8 @@ def _aside_members(entry: Mapping[str, Any], left: set[tuple[str, NodeId]]) -> d
     """
     if (entry["Name"], entry["NodeID"]) in left and entry["Use"] == "own":
         return {"Aside": "to be set aside"}
-    return {"Aside": "set aside"} if ASIDE_LABEL in entry.get("Labels", ()) else {}
+    is_aside = ASIDE_LABEL in entry.get("Labels", ()) and entry["Use"] != "copy"
+    return {"Aside": "set aside"} if is_aside else {}
 
 
 def _volume_json(

@@ -32,7 +32,7 @@ from cluster.errors import (
     PermissionDenied,
     Unavailable,
 )
-from cluster.features.volumes.asides import about_present_data
+from cluster.features.volumes.asides import about_present_data, check_no_old_copy
 from cluster.features.volumes.choices import choose_path, choose_volume
 from cluster.features.volumes.convert import Sizes, paths_json, volumes_json
 from cluster.features.volumes.directory_rules import about_directories
@@ -101,7 +101,7 @@ async def delete_volume(api: RequestContext, request: ApiRequest) -> web.StreamR
     is_spare = lenient_flag(request.query, "spare")
     if is_spare:
         listed = volumes_json(store.view(), api.clock.now(), {})
-        spare = spare_volumes([one for one in listed if one["Name"] == name])
+        spare = ((one, reason) for one, reason in spare_volumes(listed) if one["Name"] == name)
         if not any(one["NodeID"] == node_text and not reason for one, reason in spare):
             raise FailedPrecondition(
                 f"volume {name} was not removed, as no prune may take it now",
@@ -138,6 +138,7 @@ async def choose_node(api: RequestContext, request: ApiRequest) -> web.StreamRes
 
     def work(tx: Transaction) -> Node:
         node = find_node(tx.state, node_text)
+        check_no_old_copy(tx.state, name, node)
         choose_volume(tx, name, node)
         return node
 

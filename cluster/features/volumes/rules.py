@@ -17,6 +17,7 @@ from cluster.errors import FailedPrecondition, NotFound, Unavailable
 from cluster.features.volumes.paths import kept_paths, next_task
 from cluster.locality.fronts.places import FrontPlaces
 from cluster.locality.homes import check_free, home_node, homes_of
+from cluster.locality.old_copies import is_being_set_aside, old_copy_on
 from cluster.locality.paths import is_on_network
 from cluster.locality.places import VolumePlaces, suits
 from cluster.locality.renewal import is_renewable
@@ -59,6 +60,7 @@ class Move(NamedTuple):
 
     target: Node
     parts: tuple[MovedVolume, ...]
+    old_copies: tuple[str, ...] = ()  # the asides in which the target has them
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -67,8 +69,9 @@ class Move(NamedTuple):
 
     @property
     def freed_names(self) -> tuple[str, ...]:
-        """The volumes whose old copy on the target is deleted; a host's directory never is."""
-        return tuple(name for name in self.names if not directory_of(self.target, name))
+        """The target's volumes whose data is deleted; a host's directory never is."""
+        names = (*self.names, *self.old_copies)
+        return tuple(name for name in names if not directory_of(self.target, name))
 
     @property
     def sources(self) -> list[tuple[Node, tuple[str, ...]]]:
@@ -193,7 +196,8 @@ def plan_moves(
     refusals = []
     others = (node for node in state.nodes if node.id != parts[0].source.id)
     for node in others if target is None else [state.node(target.id) or target]:
-        move = Move(node, tuple(part for part in parts if part.source.id != node.id))
+        moved = tuple(part for part in parts if part.source.id != node.id)
+        move = Move(node, moved, _old_copies_on(state, node, moved))
         if refusal := _refusal(state, move, names):
             refusals.append(f"{node.shown_name}: {refusal}")
         else:
@@ -386,6 +390,15 @@ def _parts_of(
     return parts
 
 
+def _old_copies_on(
+    state: ClusterState, node: Node, parts: Sequence[MovedVolume]
+) -> tuple[str, ...]:
+    """Return a node's old copies of some volumes, unless a service mounts them as they are."""
+    asides = filter(None, (old_copy_on(state, part.name, node) for part in parts))
+    mounted = [volumes for _, volumes in _with_volumes(state.services)]
+    return tuple(aside for aside in asides if not any(aside in names for names in mounted))
+
+
 def _check_adopted(node: Node, name: str) -> None:
     """Refuse an anonymous volume whose files are still in one of the engine's own."""
     for volume in node.volumes or ():
@@ -511,6 +524,8 @@ def _why_not_scheduled(
 
 def _why_data_is_in_the_way(state: ClusterState, node: Node, name: str) -> str:
     """Return why a move would overwrite data on a node, "" if it has none or an old copy."""
+    if is_being_set_aside(state, name, node):
+        return f"it has not set its old copy of {name} aside: stop the containers that use it there"
     home = homes_of(state).get(name)
     if home is not None and node.id in home.former_nodes:
         return ""

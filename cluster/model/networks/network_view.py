@@ -31,6 +31,9 @@ DRIVER_NAME: Final = "stackyard"
 NETWORK_OPTION: Final = "stackyard.network"
 """Option of an engine's network: the ID of the cluster network."""
 
+STACK_LABEL: Final = "com.stackyard.network-of"
+"""Label of an engine's network, also of one that only reserves a name: the stack that has it."""
+
 ADDRESS_OPTION: Final = "stackyard.address"
 """Option of an endpoint: the task's address in the network, with prefix length."""
 
@@ -73,6 +76,10 @@ has the names of all networks of the querying container."""
 
 NEIGHBOURS: Final = 16
 """A node always knows this many nodes before it and after it, in the ring of their indexes."""
+
+ReservedNames = Mapping[str, tuple[str, ...]]
+"""By stack, the names of networks that Compose must not get (`cluster.locality.reserved_networks`).
+A stack without any keeps those that it has on the node."""
 
 EndpointState = Literal["starting", "serving", "draining"]
 """`starting`: has an address, and is not healthy yet; `serving`: running and healthy;
@@ -335,6 +342,7 @@ class NodeView(ObjectStruct, frozen=True, kw_only=True, gc=False):
     data_port: int = DEFAULT_DATA_PORT
     encryption_port: int = 0
     revision: int = 0
+    reserved: ReservedNames = {}
 
     @property
     def all_networks(self) -> tuple[NetworkView, ...]:

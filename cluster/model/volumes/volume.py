@@ -16,6 +16,7 @@ from cluster.model.ids import NodeId
 from cluster.model.spec_struct import Labels, ObjectStruct, always
 from cluster.model.units import Timestamp
 from cluster.model.volumes.volume_failover import Failover
+from cluster.model.volumes.volume_recovery import LeftVolume
 from stack.engine_api.path_records import Content
 from stack.engine_api.well_known import SCRATCH, VOLUME_LABEL
 
@@ -253,6 +254,7 @@ class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
     shrinkage: Shrinkage | None = None
     setbacks: tuple[Setback, ...] = ()
     failover: Failover | None = None  # the last one
+    old_copies: tuple[LeftVolume, ...] = ()  # see `cluster.locality.old_copies`
 
     def descends_from(self, backup: VolumeBackup) -> bool:
         """Whether the volume's present data descends from a backup."""

@@ -22,6 +22,7 @@ from stack.deploy.previews import lifetime_of
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.anonymous_volumes import SERVICE_LABEL
+from stack.engine_api.spare_volumes import original_name
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.errors import StackError
 from stack.features.volumes.aside_notes import former_name, note_asides
@@ -74,6 +75,7 @@ def chosen_volumes(
     anonymous = _anonymous_volumes(client, stack, services)
     _check_allowed(declared)
     check_reachable(anonymous)
+    declared += _old_copies(client, {volume["Name"] for volume in anonymous})
     removed = {volume["Name"] for volume in (*declared, *anonymous)}
     asides = _asides(client, stack, removed, is_whole_stack=not services)
     return ChosenVolumes(stack, services, declared, anonymous, asides)
@@ -97,6 +99,13 @@ def _anonymous_volumes(client: EngineClient, stack: str, services: Collection[st
     listed = anonymous_volumes(client)
     own = (one for one in listed if one["Labels"].get(NAMESPACE_LABEL) == stack)
     return [one for one in own if not services or one["Labels"][SERVICE_LABEL] in services]
+
+
+def _old_copies(client: EngineClient, names: Collection[str]) -> list[Json]:
+    """Return those old copies of some volumes that can be removed now."""
+    listed = client.volumes()["Volumes"] if names else ()
+    copies = (one for one in listed if one.get("CopyOf") in names)
+    return [one for one in copies if one["NodeState"] == "ready" and not one.get("IsProtected")]
 
 
 def _check_allowed(volumes: list[Json]) -> None:
@@ -132,9 +141,9 @@ def _own_volumes(client: EngineClient, stack: str, services: Collection[str]) ->
     def is_declared(volume: Json) -> bool:
         """Whether the file names the volume, possibly with {{.Task.Slot}} for a number in it."""
         is_of_stack = volume.get("Labels", {}).get(NAMESPACE_LABEL) == stack
-        slots = re.findall("[0-9]+", volume["Name"]) if is_of_stack else ()
+        slots = re.findall("[0-9]+", original_name(volume)) if is_of_stack else ()
         of_slots = {name.replace("{{.Task.Slot}}", slot) for name in names for slot in slots}
-        return volume["Name"] in names | of_slots
+        return original_name(volume) in names | of_slots
 
     volumes = client.volumes()["Volumes"]
     return [one for one in volumes if is_declared(one) and removed.issuperset(one["Services"])]

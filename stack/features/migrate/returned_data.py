@@ -19,6 +19,7 @@ from stack.engine.connection import Connection
 from stack.engine.payloads import Json
 from stack.engine_api.host_paths import OUTDATED_FILES, PATH_LABEL, is_within, normal_path
 from stack.engine_api.project_files import Archive, pack_archive
+from stack.engine_api.spare_volumes import original_name
 from stack.engine_api.wording import format_size
 from stack.errors import NotFound, StackError
 from stack.features.migrate.anonymous_data import directory_of
@@ -51,7 +52,7 @@ def remove_returned(
     for one in client.volumes()["Volumes"]:
         is_spare = one["Use"] == "copy" or one.get("Content") in UNWRITTEN
         is_returned = one["NodeID"] == node_id or (is_spare and one.get("NodeState") == "ready")
-        if one["Name"] in names and is_returned:
+        if original_name(one) in names and is_returned:
             with contextlib.suppress(NotFound):
                 route = f"/stackyard/volumes/{one['Name']}"
                 client.request("DELETE", route, {"node": one["NodeID"]})

@@ -27,6 +27,7 @@ from stack.features.migrate import (
     placement,
     report,
     shared_networks,
+    start_blocks,
 )
 from stack.features.migrate.obstacles import obstacles
 from stack.features.migrate.project_switch import ProjectSwitch, Server
@@ -94,6 +95,8 @@ def settle(server: Server) -> bool:
     found = {record.phase for record in records}
     if found.issubset(SERVED_BY_STACK):
         old_containers.stop_containers(server.engine, records)  # somebody may have started them
+        for record in records:
+            start_blocks.block_starts(server.engine, record)
         return True
     was_completing = found == {"switching", "migrated"}
     if was_completing or (found == {"switching"} and _has_succeeded(server)):
@@ -166,6 +169,7 @@ def _carry_out(
     say(phases.DEPLOYING)
     for record in records:
         old_containers.remove_networks(server.engine, record)
+        start_blocks.block_starts(server.engine, record)
     shared_networks.create_networks(server.client, shared, [one.facts for one in switches])
     watches: list[RolloutWatch] = []
     for stage in sorted({record.stage for record in records}):

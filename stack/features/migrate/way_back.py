@@ -14,7 +14,13 @@ from stack.deploy.stopping.removal import remove_stack
 from stack.engine.client import EngineClient
 from stack.engine.connection import Connection
 from stack.errors import NotFound, StackError
-from stack.features.migrate import anonymous_data, old_containers, phases, shared_networks
+from stack.features.migrate import (
+    anonymous_data,
+    old_containers,
+    phases,
+    shared_networks,
+    start_blocks,
+)
 from stack.features.migrate.record import Record, enter_phase, remove_record
 from stack.features.migrate.returned_data import ReturnedData
 from stack.features.migrate.stack_changes import moved_data
@@ -44,6 +50,7 @@ def return_to_compose(
         ReturnedData(client, engine, record).remove_volumes()
         shared_networks.remove_networks(client, record.shared_networks)
         old_containers.restore_networks(engine, record)
+        start_blocks.allow_starts(engine, record)
         enter_phase(record, "starting")
     say(phases.STARTING)
     failing = old_containers.start_containers(engine, records, timeout_s)

@@ -13,7 +13,9 @@ from stack.engine_api.well_known import ASIDE_LABEL, KEPT_UNTIL_LABEL
 
 
 def former_name(volume: Listed) -> str:
-    """Return the volume whose data was set aside in this one; "" for an ordinary volume."""
+    """Return the volume whose data was set aside in this one; "" for others, and old copies."""
+    if volume["Use"] == "copy":
+        return ""
     return str(volume.get("Labels", {}).get(ASIDE_LABEL, ""))
 
 

@@ -22,7 +22,7 @@ from stack.engine.payloads import Json
 from stack.engine_api.anonymous_volumes import TARGET_LABEL, is_anonymous
 from stack.engine_api.host_paths import PATH_LABEL, normal_path
 from stack.engine_api.project_files import shown_path
-from stack.engine_api.spare_volumes import Listed, spare_volumes
+from stack.engine_api.spare_volumes import Listed, original_name, spare_volumes
 from stack.errors import NotFound, StackError, UsageError
 from stack.features.backups.output import add_backups, backup_warnings, size_text, verified_text
 from stack.features.volumes.aside_notes import note_asides
@@ -40,6 +40,7 @@ _OPTIONAL_MEMBERS = (
     "Content",
     "Directory",
     "AsideAt",
+    "CopyOf",
 )
 """A template of ``stack volume inspect`` may name these, although not every volume has them."""
 
@@ -172,8 +173,8 @@ def inspect(client: EngineClient, names: tuple[str, ...], *, form: str) -> None:
 def rm(client: EngineClient, names: tuple[str, ...], *, node: str, yes: bool) -> None:
     """Remove volumes with their data, from all nodes or from one.
 
-    Fails if a container uses the volume, unless its task has ended. Backups are kept, and so is a
-    directory that a volume has taken over.
+    Fails if a container uses the volume, unless its task has ended. Its old copies are removed too.
+    Backups are kept, and so is a directory that a volume has taken over.
 
     If you pass the path of a bind mount that no service uses any more, the cluster forgets which
     node has it. The files are not deleted.
@@ -232,7 +233,7 @@ def use(client: EngineClient, name: str, node: str, *, stack: str | None, yes: b
     if stack is not None:
         raise UsageError(f"--stack is for paths, and {name} is a volume: leave it out")
     print_warnings(front_warnings(client, node, volume=name))
-    namesakes = [one for one in client.volumes()["Volumes"] if one["Name"] == name]
+    namesakes = [one for one in client.volumes()["Volumes"] if original_name(one) == name]
     if not any(node in (one["Node"], one["NodeID"]) for one in namesakes):
         confirm(f"Begin with an empty volume {name} on {node}?", yes=yes)
     client.use_volume(name, node)
@@ -249,7 +250,7 @@ def _find(client: EngineClient, name: str, *, node: str = "", sizes: bool = Fals
     found = [
         one
         for one in (*answer["Volumes"], *answer.get("Paths", ()))
-        if one["Name"] == name and _is_on(one, node)
+        if name in (one["Name"], original_name(one)) and _is_on(one, node)
     ]
     if not found:
         where = f" on {node}" if node else ""

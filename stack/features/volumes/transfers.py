@@ -72,7 +72,8 @@ def move(client: EngineClient, name: str, node: str, *, no_mirror: bool, yes: bo
 
     The other volumes of these services move with it. Most of the data is copied while they run.
     They stop for the final sync, and start on the new node. If anything fails before that, they
-    continue where they were: run the command again. The old copy stays until 'stack volume prune'.
+    continue where they were: run the command again. The old copy stays under another name until
+    'stack volume prune'.
 
     On a terminal, the command asks before it takes a service away from its front proxy.
     """

@@ -381,7 +381,7 @@ def test_each_remedy_works_after_a_restore_on_a_surviving_worker(
     cluster.wait_running("shop_web", 1)
     assert stack("exec shop_web cat /pages/file /data/file") == "newer\nsaved\n"
     assert "may have newer data on h1" in follow("stack node rm h1")
-    assert not cluster.containers("shop_db"), "h2 has the old copy"
+    assert not cluster.containers("shop_db"), "h2 is the recorded home"
     follow("stack volume use shop_rows h3")
     cluster.wait_running("shop_db", 1)
     assert stack("exec shop_db cat /data/file") == "newer\n"

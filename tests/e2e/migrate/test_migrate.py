@@ -2,8 +2,9 @@
 
 The tests share two servers, and each begins where the one before has ended. The Django shop founds
 a cluster on h1 and leaves it for h2. Then h1 joins that cluster with the kiosk, which is small
-enough to be migrated many times. The market is a group of projects behind nginx. Each class
-also runs without the others. `scripts/soak migrate` runs these tests on both engines.
+enough to be migrated many times. The market is a group of projects behind nginx. The ledger
+has an owner who goes on typing `docker compose up`. Each class also runs without the others.
+`scripts/soak migrate` runs these tests on both engines.
 """
 
 import re
@@ -29,6 +30,7 @@ from tools.workloads.compose_server import (
     compose_servers,
     printed_steps,
 )
+from tools.workloads.ledger import Ledger
 from tools.workloads.market import Market
 from tools.workloads.real_databases import POSTGRES_IMAGE
 from tools.workloads.shops import (
@@ -388,12 +390,6 @@ class TestKiosk:
             project.migrate("--undo", code=None)
             project.run("docker compose down")
 
-    def test_compose_starts_no_second_writer_after_a_migration(
-        self, kiosk: Kiosk, customer: Customer
-    ) -> None:
-        kiosk.run("if docker compose up -d; then exit 1; fi")
-        assert_cluster_serves(kiosk, customer)
-
     def test_the_undo_brings_data_back_from_another_node(
         self, kiosk: Kiosk, customer: Customer
     ) -> None:
@@ -536,3 +532,67 @@ class TestMarket:
         assert not market.run("docker network ls -q -f label=com.stackyard.former-network")
         assert not any(project.old_containers() for project in market.projects)
         assert market.add_note("fourth") == ["first", "second", "third", "fourth"]
+
+
+class TestLedger:
+    @pytest.fixture(scope="class")
+    @staticmethod
+    def ledger(servers: Servers) -> Ledger:
+        servers.stack("node", "add", *servers.package, f"root@h{NEW_SERVER}")
+        return Ledger(servers)
+
+    @staticmethod
+    def assert_compose_fails(ledger: Ledger, *commands: str) -> None:
+        for command in ("up -d", "run --rm -T db true", *commands):
+            print(ledger.run(f"if docker compose {command} 2>&1; then exit 1; fi"))
+            assert ledger.running_under_compose() == set(), command
+
+    def test_compose_starts_neither_beside_a_task_nor_on_an_old_copy_until_the_undo(
+        self, ledger: Ledger
+    ) -> None:
+        servers = ledger.servers
+        of_old_containers = ("start", "restart", "start offline", "start on-host", "up -d offline")
+        assert ledger.add_rows(40) == 40
+        ledger.migrate()
+        self.assert_compose_fails(ledger, *of_old_containers)
+
+        servers.stack("volume", "move", "ledger_rows", f"h{NEW_SERVER}")
+        assert ledger.add_rows(5) == 45
+        self.assert_compose_fails(ledger, *of_old_containers)
+        # The old container refers to the volume, which therefore stays, without its files.
+        assert not ledger.run("ls -A /var/lib/docker/volumes/ledger_rows/_data")
+        assert ledger.run("ls /var/lib/docker/volumes/ledger_rows-aside-*/_data/PG_VERSION")
+
+        ledger.migrate("--undo")
+        assert ledger.running_under_compose() == {"db", "offline", "on-host"}
+        assert ledger.add_rows(0) == 45
+        assert "ledger_rows" not in ledger.run("docker volume ls -q -f name=-aside-")
+
+    def test_after_a_switch_by_hand_compose_starts_only_where_a_removed_stack_has_its_data(
+        self, ledger: Ledger
+    ) -> None:
+        servers = ledger.servers
+        rows = ledger.add_rows(1)
+        ledger.run("docker compose down")
+        if "h1" not in nodes(servers):
+            servers.stack("node", "add", *servers.package, f"root@h{OLD_SERVER}")
+        ledger.deploy()
+        assert ledger.add_rows(1) == rows + 1
+        servers.stack("stop", "ledger_db", "ledger_offline", "ledger_on-host")
+        wait_for("the task's network to go", ledger.has_reserved_name)
+        self.assert_compose_fails(ledger)
+
+        servers.stack("volume", "move", "ledger_rows", f"h{NEW_SERVER}")
+        servers.stack("volume", "prune", "--yes")
+        servers.stack("rm", ledger.name)
+        ledger.run("docker network prune -f")
+        self.assert_compose_fails(ledger)
+        assert "ledger_rows" not in ledger.run("docker volume ls -q")
+
+        servers.stack("volume", "move", "ledger_rows", f"h{OLD_SERVER}")
+        ledger.run("docker compose up -d; docker compose down")
+        ledger.deploy()
+        servers.stack("rm", ledger.name)
+        ledger.run("docker compose up -d")
+        assert ledger.add_rows(0) == rows + 1
+        ledger.run("docker compose down")

@@ -263,7 +263,9 @@ def test_a_directory_on_a_disk_of_its_own_is_waited_for_after_a_reboot(
     cluster.stack("volume", "rm", *(name for name in contents(cluster) if "-aside-" in name))
     cluster.stack("volume", "move", VOLUME, "h3")
     assert run(cluster, "cat /etc/rows") == "1\n2\n"
-    uninstalling = f"{STEPS.read_text()}\ndocker container prune -f >&2; remove_volumes {VOLUME}"
+    [old_copy] = (one["Name"] for one in lab.engine(2, "GET", "/volumes")["Volumes"])
+    assert old_copy.startswith(f"{VOLUME}-aside-")
+    uninstalling = f"{STEPS.read_text()}\ndocker container prune -f >&2; remove_volumes {old_copy}"
     assert lab.enter(2, "sh", "-ec", uninstalling).stdout == f"{data}/{OUTDATED_FILES}\n"
     assert not lab.engine(2, "GET", "/volumes")["Volumes"]
     assert lab.enter(2, "cat", f"{data}/{OUTDATED_FILES}/rows").stdout == "1\n2\n"

@@ -27,9 +27,14 @@ def test_a_database_keeps_its_rows_while_its_volume_moves(cluster: Cluster, tmp_
     wait_for("the rows to be back", lambda: query(cluster, "select count(*) from rows") == rows)
 
     def states() -> list[str]:
+        listed = (one for one in cluster.rows("volume", "ls") if one["Name"].startswith(VOLUME))
+        return [one["State"] for one in listed if one["State"] != "set aside"]  # by the load
+
+    def with_the_name() -> list[str]:
         return [one["State"] for one in cluster.rows("volume", "ls") if one["Name"] == VOLUME]
 
-    assert states().count("data") == 1
+    wait_for("only the data to have the name", lambda: with_the_name() == ["data"])
+    assert "old copy" in states()
     cluster.stack("volume", "prune", "--yes")
     # nodes report a removed volume a moment later
     wait_for("the old copies to be gone", lambda: states() == ["data"])

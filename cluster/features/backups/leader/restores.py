@@ -41,7 +41,6 @@ from cluster.features.volumes.leader.replacements import (
 )
 from cluster.features.volumes.leader.transfers import Report
 from cluster.locality.homes import homes_of, set_home
-from cluster.model.ids import NodeId
 from cluster.model.nodes.node import Node
 from cluster.model.units import Timestamp
 from cluster.model.volumes.volume import VolumeBackup, VolumeHome
@@ -266,16 +265,20 @@ def _record_origin(tx: Transaction, part: RestorePart, former: VolumeHome) -> No
     origin = max((backup, *same), key=lambda one: one.taken_at)
     home = replace(homes_of(tx.state)[part.volume], origin=origin)
     if former.node_id != part.node.id:
-        home = replace(home, former_nodes=_old_copies(former, backup, part.node))
+        home = _with_old_copies(home, former, backup)
     set_home(tx, part.volume, home)
 
 
-def _old_copies(lost: VolumeHome, backup: VolumeBackup, target: Node) -> tuple[NodeId, ...]:
-    """Return the nodes whose old copies stay dispensable when a backup replaces a lost volume.
+def _with_old_copies(home: VolumeHome, lost: VolumeHome, backup: VolumeBackup) -> VolumeHome:
+    """Return `home` with the old copies that stay dispensable when a backup replaces a lost volume.
 
     The next restore may overwrite those. If the backup is from before the last move, a copy may
     have writes that it lacks, and so counts as other data from now on.
     """
     if (backup.source, backup.generation) != (lost.node_name, lost.generation):
-        return ()
-    return tuple(node_id for node_id in lost.former_nodes if node_id != target.id)
+        return replace(home, former_nodes=(), old_copies=())
+    return replace(
+        home,
+        former_nodes=tuple(node_id for node_id in lost.former_nodes if node_id != home.node_id),
+        old_copies=tuple(one for one in lost.old_copies if one.node_id != home.node_id),
+    )

@@ -52,6 +52,7 @@ from cluster.model.tasks.hooks import extensions_of, runs_of, step_task
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.tasks.volume_mounts import mounts_of, volumes_of
 from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volumes.volume import VolumeHome
 from cluster.model.volumes.volume_recovery import LeftVolume
 from cluster.store.state import ClusterState
 
@@ -200,8 +201,8 @@ def fate_of(state: ClusterState, left: LeftVolume, node: Node) -> Fate:
         return "wait"
     if any(exchange.volume == left.name for exchange in exchanges_on(state, node)):
         return "wait"  # some of its data may lie beside the volume
-    if home is not None and node.id in (home.node_id, *home.former_nodes):
-        return "keep"  # a user has chosen this node since
+    if home is not None and _is_kept(home, left, node):
+        return "keep"
     unfinished_on = {one.node_id for one in exchanges_in(state) if one.volume == left.name}
     if home is not None and home.node_id in unfinished_on:
         return "wait"  # the data that replaces it is not in place yet, and may never be
@@ -211,3 +212,12 @@ def fate_of(state: ClusterState, left: LeftVolume, node: Node) -> Fate:
         return "wait"
     is_begun = left.aside in there
     return "discard" if not is_begun and holds_no_data(there[left.name]) else "set aside"
+
+
+def _is_kept(home: VolumeHome, left: LeftVolume, node: Node) -> bool:
+    """Whether a volume that was to be set aside keeps its name after all."""
+    if left not in home.old_copies:
+        return node.id in (home.node_id, *home.former_nodes)  # a user has chosen this node since
+    # The old copy may have been removed, or a task that has its own data on each node has taken it.
+    is_unchanged = node.id in home.former_nodes and node.has_volume(left.name)
+    return not (is_unchanged or node.has_volume(left.aside))

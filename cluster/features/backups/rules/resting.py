@@ -11,7 +11,13 @@ from typing import Final, NamedTuple
 
 from cluster.features.backups.rules import keepers, pins
 from cluster.features.backups.rules.groups import group_of
-from cluster.features.volumes.asides import ASIDE_NS, Aside, asides_on, set_aside_together
+from cluster.features.volumes.asides import (
+    ASIDE_NS,
+    Aside,
+    asides_on,
+    replaced_data,
+    set_aside_together,
+)
 from cluster.locality.exchanges import exchanges_in
 from cluster.locality.homes import homes_of
 from cluster.locality.left_volumes import aside_name
@@ -139,7 +145,7 @@ def pin_to_undo(state: ClusterState, name: str) -> BackupPin | None:
         for volume, at in pin.moments.items()
         if name in (volume, aside_name(volume, at))
     }
-    present = (aside.name for aside in asides_on(state.nodes) if aside.former == name)
+    present = (aside.name for aside in replaced_data(state) if aside.former == name)
     return pinned.get(max((*pinned, *present), default=""))
 
 

@@ -46,7 +46,7 @@ def plan_undo(state: ClusterState, name: str, options: RestoreOptions) -> Restor
         parts.append(RestorePart(volume, aside.node, labels, aside))
         notes.append(
             f"Volume {volume} on {there} gets back the data in {aside.name}, which lacks what was"
-            " written since that restore."
+            " written since."
         )
         home = home_node(state, volume)
         if home is not None and home.id != aside.node.id:

@@ -40,6 +40,7 @@ from cluster.features.doctor.findings.unsteady import (
     netd_restart_findings,
     silence_findings,
 )
+from cluster.locality.old_copies import is_old_copy
 from cluster.locality.restored import way_to_reports
 from cluster.locality.takeover import login_of
 from cluster.model.ids import NodeId
@@ -268,7 +269,9 @@ def _of_node(
     yield from disk_findings(node, response.content if response else None)
     if response is not None:
         yield from _of_ready_node(node, response, state)
-        yield from aside_findings(node, _typed_name(node, state), response.content.asides, now)
+        kept = tuple(one for one in node.volumes or () if not is_old_copy(state, one, node))
+        sizes = response.content.asides
+        yield from aside_findings(replace(node, volumes=kept), _typed_name(node, state), sizes, now)
     elif responses is not None:
         text = "did not respond in time: it is slow or hangs, and was not tested"
         yield finding("error", "nodes", node, text, _if_slow("stackd"))

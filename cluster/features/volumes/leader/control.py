@@ -23,6 +23,7 @@ from cluster.features.volumes.first_fills import FillPlan, FirstFill, plan_first
 from cluster.features.volumes.leader import fill_quotas
 from cluster.features.volumes.leader.cancellation import Cancellation, of_job
 from cluster.features.volumes.leader.drain_moves import DrainMoves
+from cluster.features.volumes.leader.old_copies import set_aside_left_over
 from cluster.features.volumes.leader.pipes import Write
 from cluster.features.volumes.leader.replacements import NewData, Replacement, VolumeReplacements
 from cluster.features.volumes.leader.take_overs import TakeOvers
@@ -89,6 +90,7 @@ class VolumeControl:
         self._quotas = fill_quotas.FillQuotas(clock)
         self.loops: list[Callable[[], Coroutine[Any, Any, None]]] = [self.replacements.run]
         self.loops.append(DrainMoves(store, self.transfers, self, clock).run)
+        self.loops.append(partial(set_aside_left_over, store, self._busy_volumes))
         self.listings: list[Listing] = []
         self._group: TaskGroup | None = None
         self._jobs: dict[str, _Job] = {}
@@ -320,6 +322,10 @@ class VolumeControl:
         job.token_id = token.id if token is not None else None
         job.task = group.create_task(_carry_out(job, work), name="volume job")
         return job.id
+
+    def _busy_volumes(self) -> set[str]:
+        running = (job for job in self._jobs.values() if not job.state.is_done)
+        return {name for job in running for name in job.volumes}
 
     def _find(self, job_id: str, token: DeployToken | None) -> _Job:
         job = self._jobs.get(job_id)

@@ -26,6 +26,7 @@ from cluster.features.volumes import rules, steps
 from cluster.features.volumes.first_fills import begin_first_fill
 from cluster.features.volumes.leader import cancellation
 from cluster.features.volumes.leader.host_directories import leave_after_move
+from cluster.features.volumes.leader.old_copies import record_old_copies, until_set_aside
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S, Pipes, Write, pass_on, relay
 from cluster.locality.fronts.warnings import move_warnings
 from cluster.locality.homes import (
@@ -214,6 +215,7 @@ class VolumeTransfers:
     ) -> rules.Move:
         """Return the best move for which the nodes have room."""
         await self._until_nodes_are_known()
+        await until_set_aside(self._store, rules.companions(self._store.view(), name))
         moves, refusals = rules.plan_moves(self._store.view(), name, target, self._clock.now())
         measure = partial(self.measure, is_move=True)
         known: dict[tuple[str, ...], Measures] = {}  # all moves have the same sources
@@ -293,12 +295,17 @@ class VolumeTransfers:
                     report(line)
         finally:
             await self._release(move.names, transfer_id)
+        with log.warning_on(ClusterError, event="old copies are set aside later"):
+            await self._store.update(lambda tx: record_old_copies(tx, move.names))
+            await until_set_aside(self._store, move.names)
         return True
 
     async def _prepare_nodes(
         self, begun: AsyncExitStack, move: rules.Move, transfer_id: str, *, is_mirrored: bool
     ) -> None:
         """Have the nodes keep staging directories and mirrors until `begun` is closed."""
+        for aside in move.old_copies:  # there may be no room for two copies
+            await self._carry_out(move.target, steps.Remove(volume=aside))
         for part in move.parts:
             create = steps.Create(
                 volume=part.name, transfer_id=transfer_id, labels=part.labels, is_move=True
@@ -534,7 +541,7 @@ def _begin_move(tx: Transaction, name: str, move: rules.Move, transfer_id: str) 
         raise rules.no_way(name, move.target, refusals)
     planned = [(part.name, part.source.id) for part in move.parts]
     present = [(part.name, part.source.id) for part in moves[0].parts]
-    if planned != present:
+    if planned != present or move.old_copies != moves[0].old_copies:
         raise Unavailable(_CHANGED, RUN_AGAIN)
     hold = VolumeHold(id=transfer_id, reason=f"is being moved to {move.target.shown_name}")
     for part in move.parts:

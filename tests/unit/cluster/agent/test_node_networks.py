@@ -11,7 +11,7 @@ from cluster.agent import node_networks as module
 from cluster.agent.node_networks import Acknowledge, IsWanted, NodeNetworks
 from cluster.errors import Unavailable
 from cluster.model.ids import NetworkId, TaskId
-from cluster.model.networks.network_view import NetworkView, NodeView, TaskEndpoint
+from cluster.model.networks.network_view import NetworkView, NodeView, ReservedNames, TaskEndpoint
 from cluster.model.networks.network_view_change import difference
 from cluster.model.services.endpoint import NetworkAttachment
 from cluster.model.tasks.task import Task
@@ -99,7 +99,7 @@ async def test_a_hanging_engine_delays_no_view() -> None:
     acknowledged: asyncio.Queue[int] = asyncio.Queue()
     calls = []
 
-    async def hang(is_wanted: IsWanted) -> None:
+    async def hang(is_wanted: IsWanted, _: ReservedNames) -> None:
         calls.append(is_wanted)
         await asyncio.Event().wait()
 
@@ -297,7 +297,7 @@ async def test_leaving_the_cluster_clears_the_view_of_the_network_process() -> N
 async def test_leaving_the_cluster_removes_its_networks_from_the_engine() -> None:
     removed: list[bool] = []
 
-    async def remove_unused(is_wanted: IsWanted) -> None:
+    async def remove_unused(is_wanted: IsWanted, _: ReservedNames) -> None:
         removed.append(not is_wanted(FRONT.id))
 
     networks = NodeNetworks(FakeNetworkProcess(), remove_unused)
@@ -309,7 +309,7 @@ async def test_leaving_the_cluster_removes_its_networks_from_the_engine() -> Non
 async def test_removal_of_unused_networks_is_retried() -> None:
     tries: asyncio.Queue[IsWanted] = asyncio.Queue()
 
-    async def busy_twice(is_wanted: IsWanted) -> None:
+    async def busy_twice(is_wanted: IsWanted, _: ReservedNames) -> None:
         tries.put_nowait(is_wanted)
         if tries.qsize() <= 2:
             raise Unavailable("a container is still in it")
@@ -329,7 +329,7 @@ async def test_removal_of_unused_networks_is_retried() -> None:
 async def test_the_engine_is_searched_for_unused_networks_only_when_one_has_left() -> None:
     searches = []
 
-    async def search(is_wanted: IsWanted) -> None:
+    async def search(is_wanted: IsWanted, _: ReservedNames) -> None:
         searches.append(is_wanted(FRONT.id))
 
     networks = NodeNetworks(FakeNetworkProcess(), search)

@@ -60,6 +60,11 @@ class FakeEngine:
         self.networks[network_id] = {**payload, "Id": network_id}
         return network_id
 
+    async def reserve_network_name(self, name: str, labels: Mapping[str, str]) -> None:
+        assert name not in self.names()
+        network = {"Name": name, "Driver": "null", "ConfigOnly": True, "Labels": labels}
+        self.networks[name] = {**network, "Id": name}
+
     async def remove_network(self, network: str) -> None:
         if network in self.stuck or self.members.get(network):
             if network in self.leaving:
@@ -186,3 +191,34 @@ async def test_plain_containers_are_disconnected_when_the_node_leaves_the_cluste
         ["bridge"],
         ["bridge", "front"],
     ]
+
+
+async def test_a_name_is_reserved_whenever_the_stacks_own_network_does_not_have_it(
+    networks: EngineNetworks, engine: FakeEngine
+) -> None:
+    def drivers() -> dict[str, str]:
+        return {one["Name"]: one["Driver"] for one in engine.networks.values()}
+
+    reserved = {"shop": ("back", "front")}
+    await engine.create_network({"Name": "back", "Driver": "bridge", "Labels": {}})
+    await networks.remove_unused(lambda _: False, reserved)
+    assert drivers() == {"back": "bridge", "front": "null"}
+    assert await networks.ensure(NEW) == "front"
+    await networks.remove_unused(lambda _: True, reserved)
+    assert drivers() == {"back": "bridge", "front": "stackyard"}
+    await networks.remove_unused(lambda _: False, reserved)
+    assert drivers() == {"back": "bridge", "front": "null"}
+    await networks.remove_unused(lambda _: False)
+    assert drivers() == {"back": "bridge"}
+
+
+async def test_a_removed_stack_keeps_its_names_until_a_user_frees_them(
+    networks: EngineNetworks, engine: FakeEngine
+) -> None:
+    await networks.ensure(replace(NEW, labels={"com.docker.stack.namespace": "shop"}))
+    for _ in range(2):
+        await networks.remove_unused(lambda _: False, {"shop": ()})
+        assert [one["Driver"] for one in engine.networks.values()] == ["null"]
+    await engine.remove_network("front")
+    await networks.remove_unused(lambda _: False, {"shop": ()})
+    assert engine.names() == []
