@@ -2,8 +2,9 @@
 
 That node is the volume's home. It is recorded when a task that needs the data gets its node
 (`claims`). From then on the task waits for that node rather than begin with an empty volume. The
-home changes when the data was moved to another node, or when a user says so. It is forgotten with
-the volume, and not when the service is scaled or removed.
+home changes when the data was moved to another node, or when a user says so. It is forgotten when
+the cluster removes the volume. It stays when the service is scaled or removed, and when the volume
+vanishes from the engine (`vanished`).
 
 A hold keeps tasks from using a volume during a transfer. While the hold is open, it names no node
 yet and running tasks go on. An old copy is the data that stays behind on a former home.
@@ -18,6 +19,7 @@ from cluster.locality.anonymous import hand_down, record_anonymous, volumes_of_s
 from cluster.locality.exchanges import BEING_RESTORED, unfinished_volumes
 from cluster.locality.places import VolumePlaces
 from cluster.locality.restored import settle_homes
+from cluster.locality.vanished import is_missed, is_namesake
 from cluster.model.ids import NodeId
 from cluster.model.nodes.node import Node
 from cluster.model.units import Timestamp
@@ -72,23 +74,37 @@ def report_volumes(
 ) -> None:
     """Store all volumes that a node reports, and record or forget homes accordingly.
 
-    `removed` are those that a user has removed there.
+    `removed` are those that the node has removed itself. An empty volume in the place of one that
+    has vanished is left out, so that the volume counts as missing everywhere.
     """
     before = tx.state
+    last = {volume.name: volume for volume in node.volumes or ()}
+    own = {name: home for name, home in homes_of(before).items() if home.node_id == node.id}
+    volumes = [
+        one
+        for one in volumes
+        if one.name not in own or not is_namesake(own[one.name], last.get(one.name), one)
+    ]
     node = replace(node, volumes=tuple(volumes), is_unreported=False)
     tx.update(node)
     reported = frozenset(volume.name for volume in volumes)
     homes = dict(homes_of(tx.state))
     for name, home in homes_of(tx.state).items():
-        if home.node_id == node.id and name in reported:
-            homes[name] = replace(home, may_create=False, failover_error="")
+        is_gone = name not in reported and (name in last or name in removed)
+        if name in own and name in reported:
+            has_vanished = home.has_vanished and home.hold is not None
+            homes[name] = replace(
+                home, may_create=False, has_vanished=has_vanished, failover_error=""
+            )
         elif home.hold is not None and home.hold.is_new:
             continue  # a reported removal concerns an earlier attempt to fill the volume
-        elif home.node_id == node.id and name in removed:
-            _forget_or_reset(tx.state, homes, name)
+        elif name in own and name in removed and not home.has_vanished:  # not after a failed load
+            _forget_or_reset(before, homes, name)
+        elif name in own and is_gone and name in last:
+            _note_vanished(before, homes, last[name])
         elif name in reported and _has_come_back(tx.state, home, node):
             homes[name] = replace(_with_history_of(_home(node, home), home), mark=home.mark)
-        elif name in removed and name not in reported and node.id in home.former_nodes:
+        elif is_gone and node.id in home.former_nodes:
             former_nodes = _without(home.former_nodes, node.id)
             if former_nodes or not home.may_create:
                 homes[name] = replace(home, former_nodes=former_nodes)
@@ -104,6 +120,15 @@ def report_volumes(
     record_anonymous(tx, node)
     hand_down(tx, before)
     settle_homes(tx)
+
+
+def _note_vanished(state: ClusterState, homes: dict[str, VolumeHome], last: NodeVolume) -> None:
+    """Keep the home of a volume that has vanished there, unless nothing was lost with it."""
+    home = homes[last.name]
+    if home.has_vanished or is_missed(state, last, home):
+        homes[last.name] = replace(home, has_vanished=True)
+    elif home.hold is None and not home.may_create:
+        _forget_or_reset(state, homes, last.name)
 
 
 def _add_homes_from_tasks(
@@ -301,6 +326,7 @@ def _forget_or_reset(state: ClusterState, homes: dict[str, VolumeHome], name: st
         homes[name] = replace(
             homes[name],
             may_create=True,
+            has_vanished=False,
             generation=0,
             origin=None,
             restore_test=None,

@@ -41,6 +41,7 @@ PASSED_OVER: Final = frozenset(
         "NodeVolume.databases",  # the node's next report has these three again
         "NodeVolume.is_empty",
         "VolumeHome.databases",
+        "VolumeHome.has_vanished",  # without it, tasks still wait while the volume is missing
         "VolumeHome.old_copies",  # they stay, as data that was set aside
         "VolumeHome.move_error",  # the next attempt stores it again
         "StackRevision.inputs",  # the stack's next deployment sends them again

@@ -32,7 +32,7 @@ from cluster.model.units import Timestamp
 from cluster.model.volumes.volume import NodeVolume, RestoreTest, VolumeHome
 from cluster.model.volumes.volume_recovery import ASIDE_LABEL
 from cluster.store.state import ClusterState
-from stack.engine_api.anonymous_volumes import SERVICE_LABEL, is_anonymous
+from stack.engine_api.anonymous_volumes import SERVICE_LABEL, anonymous_labels, is_anonymous
 
 Use = Literal["data", "copy", "own"]
 """What a volume on a node is: the data of a volume to which tasks are bound, the copy that stayed
@@ -179,6 +179,12 @@ def _unreported(
     }
     if node is not None and (is_away or is_silent):
         entry["NodeState"] = node.status.state
+    anonymous = state.cluster.anonymous_volumes.get(name) if state.cluster is not None else None
+    if anonymous is not None:  # -V and `down -v` find such a volume by its labels
+        entry["Labels"] = anonymous_labels(
+            anonymous.stack, anonymous.service, anonymous.slot, anonymous.target
+        )
+        entry["Content"] = home.content
     return entry
 
 

@@ -255,6 +255,7 @@ class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
     setbacks: tuple[Setback, ...] = ()
     failover: Failover | None = None  # the last one
     old_copies: tuple[LeftVolume, ...] = ()  # see `cluster.locality.old_copies`
+    has_vanished: bool = False  # the volume had files, and is gone from the node's engine
 
     def descends_from(self, backup: VolumeBackup) -> bool:
         """Whether the volume's present data descends from a backup."""

@@ -141,6 +141,7 @@ def _own_volumes(client: EngineClient, stack: str, services: Collection[str]) ->
     def is_declared(volume: Json) -> bool:
         """Whether the file names the volume, possibly with {{.Task.Slot}} for a number in it."""
         is_of_stack = volume.get("Labels", {}).get(NAMESPACE_LABEL) == stack
+        is_of_stack |= bool(volume.get("IsMissing"))  # its labels are gone with it
         slots = re.findall("[0-9]+", original_name(volume)) if is_of_stack else ()
         of_slots = {name.replace("{{.Task.Slot}}", slot) for name in names for slot in slots}
         return original_name(volume) in names | of_slots

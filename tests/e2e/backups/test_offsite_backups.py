@@ -424,7 +424,10 @@ x-service: &service
   command: [sh, -c, 'mkdir -p /data; touch /data/started; sleep 100000 & wait']
 services:
   worker: {<<: *service}
-  cache: {<<: *service, volumes: [/data]}
+  cache:
+    <<: *service
+    command: [sh, -c, 'touch /var/cache/pages/started; sleep 100000 & wait']
+    volumes: [/var/cache/pages]
   notes: {<<: *service, volumes: [notes:/data]}
 volumes:
   notes: {x-stack: {%s}}

@@ -256,6 +256,7 @@ def test_the_first_use_records_the_home_and_a_removal_deletes_it() -> None:
     tx.delete(tx.state.tasks.get("t"))
     report_volumes(tx, tx.state.nodes.get("a"), [])
     assert "data" in homes_of(tx.state), "a disk that is not mounted is no removal"
+    report_volumes(tx, tx.state.nodes.get("a"), [NodeVolume(name="data")])
     report_volumes(tx, tx.state.nodes.get("a"), [], ["data"])
     assert not homes_of(tx.state)
 
@@ -331,7 +332,7 @@ def test_removing_data_by_command_does_not_restore_an_old_copy() -> None:
         assert not homes_of(tx.state), "the copies are gone, too"
     for remove in (
         lambda tx: forget_home(tx, "data", NodeId("a")),
-        lambda tx: report_volumes(tx, node("a"), [], ["data"]),  # `docker volume rm`
+        lambda tx: report_volumes(tx, node("a"), [], ["data"]),
     ):
         tx = transaction(node("a"), db, moved)
         remove(tx)
