@@ -80,3 +80,15 @@ async def cluster(
                 following = group.create_task(follow_deployments(node.memory, node.images().files))
                 yield Cluster(node, api, clock, f"unix://{tmp_path}/stackd.sock", capsys, engine)
                 following.cancel()
+
+
+async def use_token(cluster: Cluster, monkeypatch: pytest.MonkeyPatch, stack: str = "shop") -> str:
+    request = {"Name": stack, "Stacks": [stack]}
+    _, made = await cluster.api("POST", "/stackyard/tokens/create", request)
+    monkeypatch.setenv("STACK_TOKEN", made["Token"])
+    return str(made["Token"])
+
+
+async def take_down(cluster: Cluster) -> None:
+    for service in list(cluster.node.store().view().services):
+        await cluster.remove(service.spec.name)

@@ -10,8 +10,7 @@ from msgspec.structs import replace
 
 from cluster.model.volumes.volume import NodeVolume
 from tests.unit.cluster.features.registry.images import image
-from tests.unit.stack.cli.image_cluster import Cluster, cluster
-from tests.unit.stack.cli.test_kept_images import take_down, use_token
+from tests.unit.stack.cli.image_cluster import Cluster, cluster, take_down, use_token
 
 __all__ = ["cluster"]
 FILE = """

@@ -14,7 +14,7 @@ from cluster.model.messages.node_images import CleanupQuestion
 from cluster.model.units import SECOND_NS
 from cluster.model.volumes.volume import NodeVolume
 from tests.unit.cluster.features.registry.images import image
-from tests.unit.stack.cli.image_cluster import Cluster, cluster
+from tests.unit.stack.cli.image_cluster import Cluster, cluster, take_down, use_token
 
 __all__ = ["cluster"]
 DATABASE = """
@@ -49,13 +49,6 @@ async def needed(cluster: Cluster, *digests: str) -> set[str]:
     return set((await answer_node(cluster.node.store(), cluster.node.images(), question)).needed)
 
 
-async def use_token(cluster: Cluster, monkeypatch: pytest.MonkeyPatch, stack: str = "shop") -> str:
-    request = {"Name": stack, "Stacks": [stack]}
-    _, made = await cluster.api("POST", "/stackyard/tokens/create", request)
-    monkeypatch.setenv("STACK_TOKEN", made["Token"])
-    return str(made["Token"])
-
-
 def publish(cluster: Cluster, digest: str) -> None:
     cluster.engine.digests |= {"postgres:16": digest, "redis:8": digest.replace("1", "3")}
 
@@ -64,11 +57,6 @@ def digest_of(cluster: Cluster, service: str) -> str:
     found = cluster.node.store().view().service_by_name(service)
     assert found is not None
     return found.spec.image.partition("@")[2]
-
-
-async def take_down(cluster: Cluster) -> None:
-    for service in list(cluster.node.store().view().services):
-        await cluster.remove(service.spec.name)
 
 
 @pytest.mark.parametrize("has_token", [False, True])
