@@ -210,7 +210,8 @@ def test_a_failed_move_says_why_and_is_tried_again_ever_more_rarely(monkeypatch)
         assert "Its move has failed, and is tried again: the link is broken" in reasons(cluster)
         cluster.run_for(120)
         pauses_s = [later - earlier for earlier, later in pairwise(copying.began_at_s)]
-        assert [round(math.log2(pause_s)) for pause_s in pauses_s] == [1, 2, 3, 4, 5, 6]
+        # An attempt may wait a moment until its target has set aside what the last one has left.
+        assert [math.floor(math.log2(pause_s)) for pause_s in pauses_s] == [1, 2, 3, 4, 5, 6]
         copying.error = ""
         cluster.run_for(150)
         assert has_left_with_its_data(cluster, before)

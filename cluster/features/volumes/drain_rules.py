@@ -71,7 +71,8 @@ def _targets_of_stack(state: ClusterState, name: str) -> Iterator[NodeId]:
     others = (service for service in services if service.spec.name != own.service)
     needs = (storage for service in others for storage in storage_map(state).needs_of(service))
     for home in filter(None, (homes.get(storage.name) for storage in needs)):
-        if home.node_id != source_id and source_id in home.former_nodes:
+        left_nodes = (*home.former_nodes, *(copy.node_id for copy in home.old_copies))
+        if home.node_id != source_id and source_id in left_nodes:
             yield home.node_id
         elif home.node_id == source_id and home.hold is not None:
             yield from home.former_nodes[-1:]  # a move that is under way has noted its target there
