@@ -145,7 +145,7 @@ def test_huge_labels_of_one_stack_do_not_hide_the_volume_of_another(cluster: Clu
     cluster.stack("deploy", "-c", file, "--resolve-image", "never", "--stable", "0", "shop")
     wait_for("all volumes to be reported", lambda: reported() >= {*huge, "shop_rows"})
     cluster.stack("node", "update", "--availability", "active", f"h{others[0]}")
-    assert "drain stops shop_db" in cluster.stack("node", "drain", f"h{home}").stderr
+    assert "shop_db: It is down" in cluster.stack("node", "drain", f"h{home}").stderr
     why = f"volume shop_rows is on h{home}"
     wait_for("the task to wait", lambda: why in cluster.tasks("shop_db")[-1].error)
     assert {one.node for one in cluster.tasks("shop_db")} <= {f"h{home}", ""}

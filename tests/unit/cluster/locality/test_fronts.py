@@ -17,7 +17,7 @@ from cluster.features.doctor.findings.fronts import front_findings
 from cluster.features.volumes.rules import plan_moves
 from cluster.locality.fronts.members import fronts_in
 from cluster.locality.fronts.warnings import drain_warnings, move_warnings, placement_warnings
-from cluster.locality.homes import use_volume
+from cluster.locality.homes import homes_of, set_home, use_volume
 from cluster.model.ids import TokenId
 from cluster.model.meta import Meta
 from cluster.model.nodes.node import NETWORK_PLUGIN
@@ -29,7 +29,7 @@ from cluster.store.transaction import Transaction
 from stack.engine_api.front_proxies import EXPOSE_LABEL
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.support.storage_cases import bind, mounting, volume
-from tests.unit.cluster.locality.reporting_hosts import ReportingHosts, having
+from tests.unit.cluster.locality.reporting_hosts import ReportingHosts, anonymous, having
 from tests.unit.cluster.rules.shop_project import Shop, shop, wanted_by
 from tools.support.builders import make_network, make_state
 
@@ -252,6 +252,24 @@ def test_a_proxy_waits_for_the_only_node_that_has_its_paths() -> None:
     make(model, "b", "drain")
     make(model, "b", "active")
     assert model.where("proxy", "site") == "bb"
+
+
+@pytest.mark.parametrize("image", ["ghost:5", "redis:8"])
+def test_a_proxy_serves_until_a_drain_has_moved_the_data_behind_it_and_follows(image: str) -> None:
+    def change_home(**members: Any) -> None:
+        home = replace(homes_of(model.state)[data.name], **members)
+        model.now_do(lambda tx: set_home(tx, data.name, home))
+
+    data = anonymous("blog")
+    model = started(PROXY, member("blog", ROUTED | {"image": image}, labels={}), SITE)
+    model.report("a", data)
+    make(model, "a", "drain")
+    assert model.where("proxy", "blog", "site") == "aaa"
+    change_home(former_nodes=("c",))
+    model.report("c", data)
+    change_home(node_id="c", former_nodes=("a",))
+    model.run_for(60)
+    assert model.where("proxy", "blog", "site") == "ccc"
 
 
 def test_a_restore_elsewhere_says_so_in_its_plan() -> None:

@@ -15,7 +15,6 @@ from stack.engine_api.extensions import Dependency, Extensions, label_text
 from stack.engine_api.well_known import EXTENSION_LABEL
 from tests.support.storage_cases import bind, mounting, volume
 from tests.unit.cluster.locality.reporting_hosts import ReportingHosts, anonymous, having
-from tests.unit.cluster.locality.test_fronts import PROXY, ROUTED, member, started
 
 DATA = anonymous("db")
 
@@ -109,18 +108,3 @@ def test_after_a_long_move_a_service_still_outlasts_its_dependents() -> None:
     assert "a" not in [one.node_id for one in model.wanted("worker")]
     model.run_for(10)
     assert not model.running("base")
-
-
-@pytest.mark.parametrize("image", ["ghost:5", "redis:8"])
-def test_a_front_proxy_serves_until_the_data_behind_it_has_moved_and_follows(image: str) -> None:
-    with_data = member("db", ROUTED | {"image": image}, labels={})
-    model = started(PROXY, with_data, member("site", ROUTED))
-    model.report("a", DATA)
-    model.set_node("a", availability="drain")
-    model.run_for(60)
-    assert model.where("proxy", "db", "site") == "aaa"
-    change_home(model, DATA.name, former_nodes=("c",))
-    model.report("c", DATA)
-    change_home(model, DATA.name, node_id="c", former_nodes=("a",))
-    model.run_for(60)
-    assert model.where("proxy", "db", "site") == "ccc"
