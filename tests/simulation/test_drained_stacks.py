@@ -241,7 +241,7 @@ def test_the_error_of_a_move_does_not_outlast_its_drain(monkeypatch) -> None:
     [
         ({"db": ("VOLUME",), "web": ()}, {"s_db": "moves with data", "s_web": "moves"}),
         ({"cache": ("VOLUME",), "db": ("plain",)}, {"s_cache": "stops", "s_db": "stops"}),
-        ({"db": ("/srv/db",), "web": ("./nginx.conf",)}, {"s_db": "stops", "s_web": "moves"}),
+        ({"db": ("plain",), "web": ("./nginx.conf",)}, {"s_db": "stops", "s_web": "moves"}),
     ],
 )
 def test_the_trial_of_a_drain_foretells_it_and_changes_nothing(

@@ -143,7 +143,7 @@ class _Drain:
         if data := [one for task in leaving.values() for one in self._data_of(task)]:
             sentences.append(f"It stops briefly while its data moves: {self._named(data)}.")
             return _effect(service, "moves with data", *sentences)
-        sentences.append(f"The cluster starts {counted(len(leaving), 'new task')} elsewhere.")
+        sentences.append(f"The cluster starts {counted(len(leaving), 'new task')} on other nodes.")
         return _effect(service, "keeps running" if kept else "moves", *sentences)
 
     def _data_of(self, task: Task) -> list[Storage]:
@@ -183,11 +183,11 @@ class _Drain:
             return _Reason(f"{until}, as no other node can take it: {replacement.status.error}")
         text = f"{until}, as its data is there: {self._named(data)}"
         if paths := [one.name for one in data if one.kind == "path"]:
-            text += ". To run it elsewhere, copy the files and name their new node"
+            text += ". To run it on another node, copy the files and name their new node"
             return _Reason(text, f"stack volume use {quote(paths[0])} NODE")
         if failures := [self._failures[one.name] for one in data if one.name in self._failures]:
             return _Reason(f"{text}. That cannot move now: {failures[0]}")
-        text += ". To run it elsewhere, move the data"
+        text += ". To run it on another node, move the data"
         return _Reason(text, f"stack volume move {quote(data[0].name)} NODE")
 
     def _named(self, data: Sequence[Storage]) -> str:
