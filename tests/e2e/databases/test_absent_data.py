@@ -7,7 +7,8 @@ import pytest
 
 from stack.engine_api.anonymous_volumes import anonymous_name
 from tools.lab.cluster import WORKERS, Cluster, wait_for
-from tools.workloads.checkouts import Checkout, printed_commands
+from tools.lab.host import LabError
+from tools.workloads.checkouts import Checkout, Json, printed_commands
 from tools.workloads.deploying_machines import Machine, manager
 from tools.workloads.real_databases import PGDATA, add_rows, postgres, rows
 
@@ -23,13 +24,18 @@ def machine(cluster: Cluster) -> Iterator[Machine]:
 
 
 def started(machine: Machine, name: str, *, has_named: bool = False) -> Checkout:
-    """Run `db`, which has no volumes line, on `HOME` with 100 rows; and `named` with a volume."""
+    """Run `db`, which has no volumes line, on `HOME` with 100 rows.
+
+    With `has_named` the stack has backups, and a second database in a named volume.
+    """
     cluster = machine.cluster
     project = Checkout(machine, name)
     services = {"db": postgres(placement=ON_WORKERS)}
+    more: dict[str, Json] = {}
     if has_named:
+        more = {"volumes": {"rows": {}}, "x-stack": {"volumes": {"backups": 1}}}
         services["named"] = postgres(f"rows:{PGDATA}", placement=ON_WORKERS)
-    project.describe(services, volumes={"rows": {}} if has_named else {})
+    project.describe(services, **more)
     cluster.stack("node", "update", "--availability", "pause", f"h{OTHER}")
     project.deploy()
     cluster.stack("node", "update", "--availability", "active", f"h{OTHER}")
@@ -54,7 +60,10 @@ def prune(cluster: Cluster) -> None:
 
     def is_bare() -> bool:
         cluster.lab.engine(HOME, "POST", "/containers/prune")
-        cluster.lab.engine(HOME, "POST", '/volumes/prune?filters={"all":["true"]}')
+        try:
+            cluster.lab.engine(HOME, "POST", '/volumes/prune?filters={"all":["true"]}')
+        except LabError:  # Engine 20.10 takes all of them unasked
+            cluster.lab.engine(HOME, "POST", "/volumes/prune")
         return not cluster.lab.engine(HOME, "GET", "/volumes")["Volumes"]
 
     wait_for("the prune", is_bare)
@@ -69,15 +78,14 @@ def test_a_database_without_a_volumes_line_waits_for_its_server(
 ) -> None:
     project = started(machine, "patient")
     volume = anonymous_name("patient_db", 1, PGDATA)
-    project.type(f"stack backup run {volume}")
-    add_rows(project, 50)
+    assert f"{PGDATA} of patient_db ({volume})" in "".join(project.findings()), "it has no backup"
     cluster.lab.poweroff(HOME)
     why = reason(project, "db", "which is down")
-    assert why.endswith(f"`stack backup restore {volume}` restores it)"), "and nothing else does"
+    assert why.endswith(f"or begin without its data: `stack volume use {volume} NODE`)")
     time.sleep(off_s)
     assert not cluster.containers("patient_db")
     cluster.lab.poweron(HOME)
-    assert (rows(project), project.container("db").host) == (150, HOME)
+    assert (rows(project), project.container("db").host) == (100, HOME)
     project.type("stack down -v -y")
 
 
@@ -89,7 +97,7 @@ def test_databases_wait_after_a_prune_until_their_volumes_are_restored(
     project.type(f"stack backup run {' '.join(volumes.values())}; stack stop")
     prune(cluster)
     cluster.lab.engine(HOME, "POST", "/volumes/create", {"Name": "pruned_rows"})
-    project.type("stack start --timeout 5", code=1)
+    project.type("stack start --timeout 5", code=4)
     for service, volume in volumes.items():
         assert "is missing there" in reason(project, service, f"`stack backup restore {volume}`")
     assert not cluster.containers(all_states=True)
@@ -109,7 +117,7 @@ def test_a_vanished_volume_is_loaded_again_or_forgotten_by_our_commands(
     project = started(machine, "given", has_named=True)
     project.type("stack volume save given_rows -o rows.tar; stack stop")
     prune(cluster)
-    project.type("stack start --timeout 5", code=1)
+    project.type("stack start --timeout 5", code=4)
     project.type(
         "head -c 100000 rows.tar >cut.tar; stack volume load given_rows -i cut.tar", code=1
     )
