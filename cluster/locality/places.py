@@ -195,9 +195,10 @@ class VolumePlaces:
         may_be_missing = may_begin_empty(self._state, name, home)
         if not may_be_missing and node.status.state == "ready" and _lacks(node, name):
             return AllowedNodes(
-                refusal=f"volume {name} was on {node.shown_name} and is missing there: restore it, "
-                f"or begin with an empty one: `stack volume use {name} NODE`",
+                refusal=f"volume {name} was on {node.shown_name} and is missing there",
                 lost=name,
+                last_resort="restore it with `stack volume load`, or begin with an empty one:"
+                f" `stack volume use {name} NODE`",
             )
         return self._on_node(name, node.id, task)
 

@@ -149,7 +149,7 @@ def test_a_lost_volume_is_not_replaced_by_an_empty_one() -> None:
     db = database()
     text = schedule(node("a"), node("b"), cluster(data=home("b")), db, waiting(db))["db.1"]
     assert text.startswith(
-        "no suitable node (volume data was on b and is missing there: restore it"
+        "no suitable node (volume data was on b and is missing there; restore it"
     )
     text = schedule(node("a", "data"), cluster(data=home("b")), db, waiting(db))["db.1"]
     assert "volume data was on b, which was removed from the cluster" in text
