@@ -147,7 +147,7 @@ def _add_homes_from_tasks(
 
 
 def use_volume(tx: Transaction, name: str, node: Node) -> None:
-    """Let tasks use a volume on another node, as it is there; it may begin empty.
+    """Let tasks use a volume on another node, as it is there; it begins empty if the node lacks it.
 
     Raises:
         FailedPrecondition: the volume is in use.
@@ -163,7 +163,8 @@ def use_volume(tx: Transaction, name: str, node: Node) -> None:
                 raise FailedPrecondition(
                     f"{task.name} uses volume {name}: move it with `stack volume move`"
                 )
-    home = replace(_home(node), may_create=True)  # other nodes' data of this name is no old copy
+    # Other nodes' data of this name is no old copy.
+    home = replace(_home(node), may_create=not node.has_volume(name))
     set_home(tx, name, home)
 
 

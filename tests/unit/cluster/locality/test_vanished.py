@@ -66,6 +66,13 @@ def test_its_service_waits_until_the_data_is_back(reported: NodeVolume) -> None:
     assert model.node("a").has_volume(reported.name), "a program may empty its volume"
 
 
+def test_a_user_who_has_chosen_a_volume_with_data_has_not_asked_for_an_empty_one() -> None:
+    model = Database()
+    model.now_do(lambda tx: use_volume(tx, NAMED.name, model.node("a")))
+    model.shows()
+    assert not model.starts()
+
+
 @pytest.mark.parametrize(
     ("reported", "image"),
     [
