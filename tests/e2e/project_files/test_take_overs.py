@@ -1,6 +1,7 @@
 """A directory of a node becomes a volume in place, and is the data or visibly outdated."""
 
 import json
+import re
 from pathlib import Path
 from typing import Any
 
@@ -244,6 +245,10 @@ def test_a_directory_on_a_disk_of_its_own_is_waited_for_after_a_reboot(
 ) -> None:
     lab, data = cluster.lab, tmp_path / "kept/data"
     data.mkdir(parents=True)
+
+    def on_engine(host: int) -> list[str]:
+        return [one["Name"] for one in lab.engine(host, "GET", "/volumes")["Volumes"]]
+
     mount = ("sh", "-ec", f"mount -t tmpfs tmpfs {data}; echo 1 > {data}/rows")
     lab.enter(2, *mount)
     take_over_on_h2(cluster, data)
@@ -263,7 +268,15 @@ def test_a_directory_on_a_disk_of_its_own_is_waited_for_after_a_reboot(
     cluster.stack("volume", "rm", *(name for name in contents(cluster) if "-aside-" in name))
     cluster.stack("volume", "move", VOLUME, "h3")
     assert run(cluster, "cat /etc/rows") == "1\n2\n"
-    [old_copy] = (one["Name"] for one in lab.engine(2, "GET", "/volumes")["Volumes"])
+    run(cluster, "echo 3 >> /etc/rows")
+
+    refused = cluster.stack("volume", "use", VOLUME, "h2", code=1).stderr
+    [advice] = re.findall("`stack (backup restore --undo .*?)`", refused)
+    cluster.stack(*advice.split(), "--yes")
+    assert run(cluster, "cat /etc/rows") == lab.enter(2, "cat", f"{data}/rows").stdout == "1\n2\n"
+    wait_for("h3 to set its data aside", lambda: VOLUME not in on_engine(3))
+    cluster.stack("volume", "move", VOLUME, "h3")
+    [old_copy] = on_engine(2)
     assert old_copy.startswith(f"{VOLUME}-aside-")
     uninstalling = f"{STEPS.read_text()}\ndocker container prune -f >&2; remove_volumes {old_copy}"
     assert lab.enter(2, "sh", "-ec", uninstalling).stdout == f"{data}/{OUTDATED_FILES}\n"
