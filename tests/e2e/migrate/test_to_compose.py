@@ -197,12 +197,10 @@ def test_the_printed_ways_out_of_data_that_cannot_move_work(office: Office) -> N
     )
     said = annex.migrate("--to-compose", code=1)
     assert "'stack volume use /srv/ledger h1'" in said
-    assert "'stack volume use annex_files NODE'" in said
+    assert "volume annex_files moves from h2" in said, "its replicas share it"
     servers.stack("stop", "annex_ledger")
     servers.run("mkdir -p /srv/ledger")
     servers.type("stack volume use /srv/ledger h1")
-    servers.stack("service", "scale", "annex_web=1")
-    servers.type("stack volume use annex_files h2")
     print(annex.migrate("--to-compose"))
     assert annex.running_under_compose() == {"web", "agent"}
     assert annex.run("docker compose exec -T web cat /files/first").strip() == "written"
