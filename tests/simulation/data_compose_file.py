@@ -17,6 +17,10 @@ IDLE = "/image/idle"
 IMAGE_VOLUMES = {"VOLUME": "/image/rows", "idle": IDLE}
 """The ``VOLUME`` lines of images; programs write to the first, and as a rule not to the second."""
 
+CACHE = "redis"
+DATABASES = frozenset({"postgres", CACHE})
+"""The roles whose images the product knows. It knows nothing of the others, such as ``db``."""
+
 _BACKED_UP = {"backups": 1, "every": "30s", "verify": False}
 VOLUMES: dict[str, dict[str, Any]] = {
     "plain": {},
@@ -34,6 +38,7 @@ class ComposeFile:
 
     def __init__(self, scenario: Scenario) -> None:
         self.version = 0
+        self.replicas = scenario.replicas  # of the first service
         self.renamed: set[str] = set()  # services and sources that have their other name
         self.read_only: set[str] = set()  # sources that have got ``:ro`` everywhere
         self._scenario = scenario
@@ -73,7 +78,7 @@ class ComposeFile:
         return _WIDER.get(original, f"{original}2") if original in self.renamed else original
 
     def _replicas(self, role: str) -> int:
-        return self._scenario.replicas if role == next(iter(self._scenario.project)) else 1
+        return self.replicas if role == next(iter(self._scenario.project)) else 1
 
     def _parts(self, mount: str) -> tuple[str, str]:
         """Return the present source and option of a mount."""

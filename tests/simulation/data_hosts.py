@@ -18,6 +18,7 @@ from cluster.errors import ClusterError
 from cluster.executor.slots.slot_mounts import slot_labels
 from cluster.features.backups.rules.lease_limits import limits_of
 from cluster.locality import former_writers, runs
+from cluster.locality.vanished import NEEDED_VOLUMES_LABEL
 from cluster.model.ids import ClusterId, NodeId, TaskId
 from cluster.model.services.container import Mount, VolumeOptions
 from cluster.model.tasks.task import ContainerStatus, Task, TaskStatus
@@ -31,7 +32,7 @@ from stack.engine_api.backup_policy import without_policy
 from stack.engine_api.host_paths import PATH_LABEL, is_within
 from stack.engine_api.well_known import SHARED, VOLUME_LABEL
 from tests.simulation import data_deliveries
-from tests.simulation.data_compose_file import IDLE, PROJECT
+from tests.simulation.data_compose_file import DATABASES, IDLE, PROJECT
 from tests.simulation.data_containers import (
     Container,
     Mounted,
@@ -114,7 +115,8 @@ class Host:
                 # Nobody has started it, and it is stopped when the newer data is reported.
                 holders = (self._cluster.hosts[h] for h in self._ledger.holders(use.name))
                 is_unknown = one.has_outlived_cluster and not any(h.has_reported for h in holders)
-                if is_wanted and not (is_unknown and not self._ledger.may_use(use.name, self.name)):
+                is_excused = is_unknown and not self._ledger.may_use(use.name, self.name)
+                if is_wanted and not is_excused and not self._is_only_read(use):
                     self._ledger.check(use)
             self._work(one)
 
@@ -202,6 +204,8 @@ class Host:
         elif one.state < S.RUNNING and self.is_connected:
             if one.state < S.READY:
                 self._prepare(one)
+            if one.state is S.REJECTED:
+                return
             if one.task.desired_state is not S.READY and await self._may_start(one):
                 self._start(one)
 
@@ -273,7 +277,12 @@ class Host:
         one.mounts = [Mounted(mount, self._use(task, mount)) for mount in named]
         for mount in self._anonymous_mounts(task):
             one.mounts.append(Mounted(mount, self._use(task, mount), is_anonymous=True))
-        self._create_volumes(one)
+        needed = task.service_labels.get(NEEDED_VOLUMES_LABEL, "").split()
+        if any(use.name in needed and use.name not in self.storage.volumes for use in one.uses):
+            self._cluster.seen["tasks refused by their nodes"] += 1
+            one.state = S.REJECTED
+        else:
+            self._create_volumes(one)
 
     def _create_volumes(self, one: Container) -> None:
         for mounted in one.mounts:
@@ -303,7 +312,7 @@ class Host:
         one.has_run = True
         is_wanted = self._refresh(one)
         for use in one.uses:
-            self._ledger.start(use, is_wanted=is_wanted)
+            self._ledger.start(use, is_wanted=is_wanted and not self._is_only_read(use))
             self._cluster.exchanges.start(use)
         self._cluster.on_start(one)
         self._work(one)
@@ -367,20 +376,23 @@ class Host:
             slot=task.slot,
             is_written=not mount.read_only and _is_for_data(mount),
             is_shared=self._is_shared(task, mount),
-            is_single=self._is_single(task, mount),
+            is_of_database=_role_of(task) in DATABASES,
             is_of_run=task.one_off is not None,
         )
 
-    def _is_single(self, task: Task, mount: Mount) -> bool:
-        is_of_all = _is_of_path(mount) or labels_of(mount).get(VOLUME_LABEL) == SHARED
-        return _is_of_slot(mount) or is_of_all or not self._has_replicas(task)
-
     def _is_shared(self, task: Task, mount: Mount) -> bool:
-        """Whether tasks may write side by side; replicas share a path, and a run is one of them."""
-        is_of_replicas = _is_of_path(mount) or (task.one_off and not _is_of_slot(mount))
-        if is_of_replicas and self._has_replicas(task):
+        """Whether tasks may write side by side; replicas do, and a run is one of them."""
+        if not _is_of_slot(mount) and self._has_replicas(task):
             return True
         return labels_of(mount).get(VOLUME_LABEL) == SHARED
+
+    def _is_only_read(self, use: Use) -> bool:
+        """Whether no service writes to a path of the hosts, so that any node's files will do."""
+        if use.is_written or not use.name.startswith("/"):
+            return False
+        containers = (one.spec.task_template.container for one in self._cluster.state.services)
+        mounts = (mount for container in containers for mount in container.mounts)
+        return all(mount.read_only for mount in mounts if mount.source == use.name)
 
     def _has_replicas(self, task: Task) -> bool:
         state = self._cluster.state
@@ -398,8 +410,6 @@ class Host:
         if task.node_id != self.node_id:  # it had no node yet in the backup of a restored cluster
             return False
         for mount, use, _ in one.mounts:
-            if task.one_off is None:  # a run stays with the replica that it was started beside
-                use.is_single = self._is_single(task, mount)
             use.is_shared |= self._is_shared(task, mount)
         return True
 

@@ -52,7 +52,8 @@ class Use:
     Attributes:
         role: what the service is in its compose file; a rename keeps that. A run has its
             service's role if it has its command.
-        is_single: the file means one storage of this name, and not one on each node.
+        is_shared: tasks of one slot may write side by side, as replicas do.
+        is_of_database: its program destroys files that a second one has open.
     """
 
     name: str
@@ -63,7 +64,7 @@ class Use:
     slot: int
     is_written: bool
     is_shared: bool
-    is_single: bool
+    is_of_database: bool = False
     is_of_run: bool = False
 
 
@@ -83,6 +84,8 @@ class Ledger:
         self.sent_files: defaultdict[str, set[str]] = defaultdict(set)  # since their take-over
         self.left_behind: set[tuple[str, str]] = set()  # storage that a host has to set aside
         self.promised: list[tuple[str, Content]] = []  # volumes, with backups that are to be kept
+        self.vanished: dict[str, str] = {}  # volumes with the newest data, and where they were
+        self.old_copies: dict[str, str] = {}  # that moves have left, by name, with their volumes
         self._running: list[Use] = []
         self._accepted: defaultdict[str, dict[str, bool]] = defaultdict(dict)  # host: by a user
         self._given_up: defaultdict[str, set[str]] = defaultdict(set)  # hosts
@@ -115,8 +118,8 @@ class Ledger:
     def check(self, use: Use) -> None:
         """Judge a container that runs as the managers want it."""
         name, host = use.name, use.host
-        if not use.is_single:
-            return
+        if name in self.vanished and name in self.may_remove:
+            self.forget(name)
         self._moved_from[name].discard(host)
         if host in self._accepted[name]:
             for other in () if self._accepted[name][host] else self._running:
@@ -126,6 +129,7 @@ class Ledger:
             self.newest[name] = self.disks[host].data.get(name, EMPTY)
             self._given_up[name] = set(self.disks) - {host}
             self._accepted[name].clear()
+            self.vanished.pop(name, None)
         elif self._is_newest(name, host):
             if (name, host) not in self.left_behind:  # such a container is about to be stopped
                 self._given_up[name].discard(host)
@@ -145,7 +149,7 @@ class Ledger:
         It is the newest data if it continues the newest data.
         """
         name, data = use.name, self.disks[use.host].data
-        counts = use.is_single and use.host not in self._given_up[name]
+        counts = use.host not in self._given_up[name]
         is_newest, number = self._is_newest(name, use.host), next(self._writes)
         data[name] = data.get(name, EMPTY) | {number}
         if counts and is_newest:
@@ -183,8 +187,16 @@ class Ledger:
         """Note that services may go on with what a host has: a user or the file has said so."""
         self._accepted[name][host] = by_user
 
+    def vanish(self, name: str, host: str) -> None:
+        """Let a host lose a volume behind the cluster's back. Its writes are still the newest."""
+        if host in self.holders(name) and host not in self._given_up[name] | self._moved_from[name]:
+            self.vanished[name] = host
+        self.left_behind.discard((name, host))
+        self.disks[host].data.pop(name, None)
+
     def moved(self, name: str, source: str, target: str) -> None:
         """Note that a host has received the data of another one."""
+        self.take_back(name, source)
         self._moved_from[name].add(source)
         self._moved_from[name].discard(target)
         if source in self._accepted[name]:
@@ -196,6 +208,7 @@ class Ledger:
         """Note that a user has given up the data, or that the cluster cannot know of it."""
         self._given_up[name] |= set(self.holders(name))
         self.newest[name] = EMPTY
+        self.vanished.pop(name, None)
 
     def discard(self, name: str, host: str, writes: Content) -> None:
         """Note that a user has had some writes overwritten."""
@@ -214,15 +227,35 @@ class Ledger:
         if set(self.holders(name)) - old_copies == {host}:
             self.forget(name)
 
+    def take_back(self, name: str, host: str) -> None:
+        """Note that services return to a volume that they left, if they have written no other."""
+        if (name, host) in self.left_behind and not self.newest[name]:
+            self.left_behind.remove((name, host))
+            self._given_up[name].discard(host)
+            self.newest[name] = self.disks[host].data.get(name, EMPTY)
+
     def adopt(self, name: str, host: str, writes: Content) -> None:
         """Note that the newest data is now that of a host's directory, with at least `writes`."""
         self.left_behind.update((name, other) for other in self.holders(name) if other != host)
         self.newest[name] = self.disks[host].data.get(name, EMPTY) | writes
         self._given_up[name] = set(self.disks) - {host}
         self._accepted[name].clear()
+        self.vanished.pop(name, None)
+
+    def set_aside(self, name: str, host: str, aside: str) -> None:
+        """Note that a host keeps the content of a volume under another name, before `remove`."""
+        content = self.disks[host].data[aside] = self.disks[host].data.get(name, EMPTY)
+        if host in self._moved_from[name] and (name, host) not in self.left_behind:
+            self.old_copies[aside] = name
+            if content <= self.newest[name] and not self._accepted[name].get(host):
+                self.disks[host].data.pop(name, None)
 
     def remove(self, name: str, host: str, how: str) -> None:
         """Judge that a host loses the content of a volume."""
+        original = self.old_copies.get(name, "")
+        is_all_that_is_left = self.newest[original] and not self.holders(original)
+        if is_all_that_is_left and self.may_remove.isdisjoint((name, original)):
+            self.fail(LAST_COPY, f"{name} on {host} is {how}, and {original} is gone")
         holders, accepted = self.holders(name), self._accepted[name]
         is_owed = (name, host) in self.left_behind and name not in self.may_remove
         self.left_behind.discard((name, host))
@@ -263,12 +296,14 @@ def is_ruined(content: Content) -> bool:
 def _excludes(one: Use, other: Use) -> bool:
     """Whether two containers are writers that no compose file names together.
 
-    Several replicas on one name write beside each other anyway, as in Docker Swarm.
+    Replicas write beside each other, as under Compose, but never those of a database.
     """
     if not (one.is_written and other.is_written) or one.role != other.role:
         return False
+    if one.is_of_database:
+        return True
     if one.is_of_run or other.is_of_run:
-        return one.is_single and other.is_single and not (one.is_shared or other.is_shared)
+        return not (one.is_shared or other.is_shared)
     if one.service_id != other.service_id:
-        return one.is_single or other.is_single
-    return one.slot == other.slot and one.is_single and not one.is_shared
+        return True
+    return one.slot == other.slot and not one.is_shared

@@ -1,28 +1,29 @@
 """Says when a service of `data_simulation` may go on without a volume, with no user asking for it.
 
-* The volume of a path may be left on a node that is lost or drained, if that node's last report
-  said that it had only the project's files.
-* So may an anonymous volume that was not reported as written.
-* One that was may be left by a service without other storage, if its node was removed or has been
-  down for longer than a reboot takes, or if it is drained and a drain or a deployment has named
-  the volume.
-* A restored cluster does not wait for an anonymous volume that was made after its backup.
+A volume with a write is never left, whatever its name, except in these cases:
 
-What the node has in such a volume must be set aside, which `data_ledger` checks.
+* It is the ``VOLUME`` of a cache that has no mount, and its node is removed, or down for longer
+  than a reboot takes, or has lost the volume.
+* No report can have told the managers of its first write: it is anonymous or of a project's path,
+  the node's last report did not call it written, and the node has been out of touch ever since and
+  is down or removed.
+* It is anonymous, the cluster was restored from a backup that is older than the volume, and its
+  node has not reported to that cluster.
+
+What the node has in such a volume must be set aside or used again, which `data_ledger` checks.
 """
 
 from collections.abc import Iterator
 
+from cluster.model.nodes.node import Node
 from cluster.model.tasks.task import Task
 from cluster.model.units import SECOND_NS
 from cluster.store.state import ClusterState
 from tests.simulation.data_cluster import DataCluster
-from tests.simulation.data_compose_file import VOLUMES
+from tests.simulation.data_compose_file import CACHE, STACK
 from tests.simulation.data_hosts import Host
-from tests.simulation.data_ledger import HIDDEN_DATA
 from tests.simulation.data_programs import files_in
 from tests.simulation.data_scenarios import Scenario
-from tests.simulation.data_user import User
 
 REBOOT_NS = 60 * SECOND_NS
 
@@ -30,14 +31,12 @@ REBOOT_NS = 60 * SECOND_NS
 class Losses:
     """Tells the ledger of the volumes that are left behind by these rules."""
 
-    def __init__(self, scenario: Scenario, cluster: DataCluster, user: User) -> None:
+    def __init__(self, scenario: Scenario, cluster: DataCluster) -> None:
         self._cluster = cluster
         self._ledger = cluster.ledger
-        self._has_named_volume = bool(VOLUMES.keys() & scenario.sources)
+        self._has_bare_cache = scenario.project.get(CACHE) == ("VOLUME",)
         self._renewed: set[str] = set()  # their new hosts may not have reported them yet
-        self._drained: set[str] = set()  # the command that has to name them may not have ended
         self._unknown: set[tuple[str, str]] = set()  # to a restored cluster, with their hosts
-        self._user = user
 
     def note_restore(self, backup: ClusterState) -> None:
         """Note the anonymous volumes that no node had reported when a backup was taken."""
@@ -51,23 +50,25 @@ class Losses:
 
     def note_assigned(self, target: Host, task: Task) -> None:
         """Look at the volumes that a task leaves on other hosts."""
+        for name in filter(target.storage.is_anonymous, self._volumes_of(task, target)):
+            self._ledger.take_back(name, target.name)
         for host in self._cluster.hosts.values():
             for name in self._volumes_of(task, host) if host is not target else ():
                 holders = self._ledger.holders(name)
                 # The target has the newest data, or a user has chosen what it has.
                 has_its_data = self._ledger.may_use(name, target.name)
                 is_old_copy = bool(holders) and (has_its_data or host.name not in holders)
-                if not is_old_copy and self._may_leave(name, host):
+                if not is_old_copy and (reason := self._reason_to_leave(name, host)):
                     self._renewed.add(name)
                     self._ledger.leave(name, host.name)
-                    self._cluster.seen["volumes left behind"] += 1
+                    self._cluster.seen[f"volumes left {reason}"] += 1
 
-    def judge(self) -> None:
-        """Judge that commands have named the data that was left on drained nodes."""
-        for name in sorted(self._drained):
-            if not any(name in line and "without" in line for line in self._user.warnings):
-                self._ledger.fail(HIDDEN_DATA, f"a service leaves {name} on a drained node")
-        self._drained.clear()
+    def is_cache(self, name: str) -> bool:
+        return self._has_bare_cache and name.startswith(f"{STACK}_{CACHE}.")
+
+    def is_known_as_data(self, name: str, host: Host) -> bool:
+        """Whether a report has told the managers of a volume, and of its writes if it can tell so."""
+        return name in host.storage.reported and not self._is_unreported(name, host)
 
     def services_without_data(self, host: Host) -> list[str]:
         """Return the services on a host that have nothing there but the project's files."""
@@ -87,25 +88,29 @@ class Losses:
             if name in mounted or (is_of_slot and host.storage.is_anonymous(name)):
                 yield name
 
-    def _may_leave(self, name: str, host: Host) -> bool:
+    def _reason_to_leave(self, name: str, host: Host) -> str:
+        """Return why a task may go on without a host's volume; "" if it may not."""
         if (name, host.name) in self._unknown and not host.has_reported:
-            return True
+            return "after a restore"
         node = self._cluster.state.node(host.node_id)
-        if node is not None and node.keeps_tasks:
-            return False
+        if self.is_cache(name) and self._is_away_for_long(node):
+            return "by caches"
+        if (node is not None and node.keeps_tasks) or not self._is_unreported(name, host):
+            return ""
+        if not host.storage.has_writes(name):
+            return "unwritten"
+        is_lost = host.leader is None and (node is None or node.status.state == "down")
+        return "with a write that no report could carry" if is_lost else ""
+
+    def _is_unreported(self, name: str, host: Host) -> bool:
+        """Whether all that the managers have heard of a volume lets another node make it anew."""
         reported = host.storage.reported.get(name)
         if host.storage.is_of_path(name):
             return reported == "given" or (reported != "written" and name in self._renewed)
-        if not host.storage.is_anonymous(name):
-            return False
-        if reported != "written":
-            return True
-        if self._has_named_volume:
-            return False
+        return host.storage.is_anonymous(name) and reported != "written"
+
+    def _is_away_for_long(self, node: Node | None) -> bool:
         if node is None:
-            return True
-        if node.spec.availability == "drain":
-            self._drained.add(name)
             return True
         down_ns = self._cluster.clock.now() - node.status.since
         return node.status.state == "down" and down_ns >= REBOOT_NS

@@ -23,7 +23,6 @@ from cluster.model.services.container import Mount
 from cluster.model.services.service import Service
 from cluster.model.tasks.anonymous_volumes import anonymous_mounts
 from cluster.model.tasks.task_state import TaskState
-from cluster.model.tasks.volume_mounts import is_shared
 from cluster.model.volumes.volume_recovery import ASIDE_LABEL
 from cluster.store.state import ClusterState
 from stack.engine_api.backup_policy import ID_CHARACTERS
@@ -102,7 +101,7 @@ class DataSimulation:
         self.seen: Counter[str] = self.cluster.seen
         self._scenario = scenario
         self._ledger = self.cluster.ledger
-        self._losses = Losses(scenario, self.cluster, self.user)
+        self._losses = Losses(scenario, self.cluster)
         self._faults = 0  # how many have happened
         self._backup: tuple[ClusterState, dict[str, list[str]]] | None = None
 
@@ -142,7 +141,6 @@ class DataSimulation:
         for host in self.cluster.hosts.values():
             host.write()
         self._deployments.judge()
-        self._losses.judge()
         for name, home in homes_of(self.cluster.state).items():
             has_gone_back = any(not setback.is_other_directory for setback in home.setbacks)
             if has_gone_back and name not in self._ledger.put_back:
@@ -157,7 +155,7 @@ class DataSimulation:
             for host in self._hosts()
             for name, volume in host.storage.volumes.items()
             if ASIDE_LABEL in volume.labels and host.storage.has_writes(name) and host.leader
-            if name in host.storage.reported
+            if name in host.storage.reported and name not in self._ledger.old_copies
         ]
         said = " ".join(map(str, self._findings())) if asides else ""
         for name in (one for one in asides if one not in said):
@@ -355,10 +353,14 @@ class DataSimulation:
                 if same.is_gone and not same.has_reported:
                     self._forget_data_of(same.name)
 
-    def _removing(self, names: set[str], command: str) -> None:
+    def _removing(self, names: set[str], command: str, *, hidden: str = "") -> None:
         self._ledger.may_remove = names
-        printed = self.user.stack(command).printed.splitlines()
+        result = self.user.stack(command, hidden=hidden)
+        printed = result.printed.splitlines()
         self._ledger.may_remove = set()
+        for name in names & self._ledger.vanished.keys() if result.is_done else ():
+            if "--node" not in command or f"--node {self._ledger.vanished[name]}" in command:
+                self._ledger.forget(name)
         if any("removed; " in line and line.endswith("stays as it is") for line in printed):
             self._deployments.edits.forget()  # the user has let go of the directory that had them
         for name in names:  # a host that is away keeps the files, but the user has given them up
@@ -435,13 +437,8 @@ class DataSimulation:
         )
 
     def _unreportable(self) -> set[str]:
-        """Return the storage of which no report tells the newest: paths, and volumes of replicas."""
-        several = {
-            name
-            for service, mount, name in self._mounted()
-            if service.spec.replicas > 1 and name == mount.source and not is_shared(mount)
-        }
-        return several | {name for name in self._storage() if name[0] == "/"}
+        """Return the storage of which no report tells: the paths of the hosts."""
+        return {name for name in self._storage() if name[0] == "/"}
 
     def restore_cluster(self) -> None:
         """Restore the cluster on the manager's host, or on a worker after that host is lost."""
@@ -585,7 +582,8 @@ class DataSimulation:
         return host.name if is_clear else host.node_id
 
     def _storage(self) -> list[str]:
-        return sorted({name for disk in self._ledger.disks.values() for name in disk.data})
+        stored = {name for disk in self._ledger.disks.values() for name in disk.data}
+        return sorted((stored | self._ledger.vanished.keys()) - self._ledger.old_copies.keys())
 
     def _volumes(self) -> list[str]:
         return [name for name in self._storage() if name[0] != "/"]

@@ -12,6 +12,7 @@ _INTERRUPTED = 130
 _RUN_PATIENCE_S = 10.0  # a run waits for its turn without a limit
 _GROUPS = ("service", "volume", "node", "backup")
 _SHOWN_LETTERS = 200
+_SECOND_WRITER = re.compile("two writers|database server")
 
 
 class Result(NamedTuple):
@@ -50,10 +51,14 @@ class User:
         line = len(self.story) - 1
         patience_s = _RUN_PATIENCE_S if words[0] == "run" else PATIENCE_S
         typed = [words[0], *hidden.split(), *words[1:]]
+        if words[0] == "down":  # as in Compose, its file comes before the command
+            typed = [*hidden.split(), *words]
         result = Result(*self._cluster.type(typed, patience_s))
         if accepted := _accepted_after(result):
             self._cluster.seen["losses accepted"] += 1
             self.story[line] += f"  # refused, and accepted: {' '.join(accepted[1::2])}"
+            for name in self._cluster.ledger.vanished.keys() & accepted:
+                self._cluster.ledger.forget(name)
             result = Result(*self._cluster.type([*typed, *accepted], patience_s))
         self.warnings += result.warnings
         if not result.is_done:
@@ -79,7 +84,7 @@ class User:
 def _accepted_after(result: Result) -> list[str]:
     """Return the options with which a user repeats a refused command; none for a second writer."""
     way_past = result.printed.partition("if this is intended, run:")[2]
-    if result.is_done or "two writers" in result.printed:
+    if result.is_done or _SECOND_WRITER.search(result.printed):
         return []
     names = re.findall(r"--accept (\S+)", way_past)
     return [word for name in names for word in ("--accept", name)]

@@ -124,10 +124,18 @@ class HostVolumes:
         self._check_unused(name)
         self._content(name)
         self._ledger.remove(name, self._host.name, how)
+        self._delete(name)
+        self._removed.add(name)
+
+    def vanish(self, name: str) -> None:
+        """Remove a volume on the engine itself, so that the next report merely lacks it."""
+        self._ledger.vanish(name, self._host.name)
+        self._delete(name)
+
+    def _delete(self, name: str) -> None:
         shutil.rmtree(self.top(name).parent, ignore_errors=True)
         del self.volumes[name]
         self.last_runs.pop(name, None)
-        self._removed.add(name)
         self._host.report_soon()
 
     def mark_as_dumps(self, name: str) -> None:
@@ -273,12 +281,12 @@ class HostVolumes:
         return name not in self.volumes
 
     def _set_aside(self, step: backup_steps.SetAside) -> None:
-        content = self._content(step.volume)
         stack = stack_of(self.volumes[step.volume].labels)
         self._aside_files[step.new_name] = self._copy(step.volume).files
+        self._check_unused(step.volume)
+        self._ledger.set_aside(step.volume, self._host.name, step.new_name)
         self.remove(step.volume, SET_ASIDE)
         self.create(step.new_name, {ASIDE_LABEL: step.volume, NAMESPACE_LABEL: stack})
-        self._disk.data[step.new_name] = content
 
     async def _take_over(self, step: steps.TakeDirectory) -> None:
         """Let the node's own code do it, and tell the ledger what it has done."""

@@ -5,6 +5,7 @@ scripts/simulate --seeds 17 --members        repeat one, here the group whose me
 scripts/simulate --seeds 0..999 --store      whole stores with clients, whose histories are judged
 scripts/simulate --seeds 0..23 --hours 1     groups that live for an hour of simulated time each
 scripts/simulate --seeds 0..9999 --data      commands and faults, under which no data may be lost
+scripts/simulate --seeds 0..999 --homes      of these, only replicas, plain drains, vanished volumes
 scripts/simulate --seeds 0..999 --previews   of these, only those with previews beside other stacks
 scripts/simulate --seeds 0..999 --restores   of these, only restores of stacks that faults interrupt
 scripts/simulate --seeds 0..999 --mishaps    of these, only emptied or failing volumes, and Ctrl-C
@@ -23,6 +24,7 @@ from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 from cluster.runtime.log import log
+from tests.simulation.data_homes import HomeSimulation, home_scenario_of
 from tests.simulation.data_leases import LeaseSimulation, lease_scenario_of
 from tests.simulation.data_mishaps import MishapSimulation, mishap_scenario_of
 from tests.simulation.data_previews import PreviewSimulation, preview_scenario_of
@@ -37,6 +39,7 @@ from tools.support.random_cases import seed_range
 STEPS = 600
 OF_DATA = {
     "data": (DataSimulation, scenario_of),
+    "homes": (HomeSimulation, home_scenario_of),
     "previews": (PreviewSimulation, preview_scenario_of),
     "restores": (RestoreSimulation, restore_scenario_of),
     "mishaps": (MishapSimulation, mishap_scenario_of),
@@ -95,6 +98,7 @@ def main() -> int:
     parser.add_argument("--storage", action="store_true", help="only the storage of one member")
     parser.add_argument("--store", action="store_true", help="only stores with clients")
     parser.add_argument("--data", action="store_true", help="only services with data")
+    parser.add_argument("--homes", action="store_true", help="only homes; --data has them")
     parser.add_argument("--previews", action="store_true", help="only previews; --data has them")
     parser.add_argument("--restores", action="store_true", help="only restores; --data has them")
     parser.add_argument("--mishaps", action="store_true", help="only mishaps; --data has them")
@@ -103,6 +107,7 @@ def main() -> int:
     parser.add_argument("--hours", type=float, default=0.0, help="simulated time of a group; 0")
     parser.add_argument("--jobs", type=int, default=1, help="processes; 1")
     options = parser.parse_args()
+    options.homes |= options.data
     options.previews |= options.data
     options.restores |= options.data
     options.mishaps |= options.data

@@ -14,7 +14,6 @@ from cluster.executor.fills.container_writes import ContainerWrites
 from cluster.features.backups.rules import failover, held_moments, lost_volumes
 from cluster.locality import anonymous, renewal, runs, storage
 from cluster.locality.storage import Storage
-from cluster.locality.task_places import TaskPlaces
 from cluster.model.tasks.task import Task
 from cluster.orchestrator import restored_state
 from cluster.scheduler import schedule
@@ -65,7 +64,7 @@ MUST_HAPPEN = (
     "directories taken over",
     "paths judged",
     "starts of runs",
-    "volumes left behind",
+    "volumes left unwritten",
 )
 
 
@@ -186,10 +185,6 @@ def a_bind_mount_keeps_no_task(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(storage, "may_hold_data", lambda _: False)
 
 
-def scaling_back_keeps_any_task(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(TaskPlaces, "is_misplaced", lambda *_: False)
-
-
 def a_restored_cluster_believes_its_homes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(restored_state, "_in_doubt", lambda home, _: home)
 
@@ -274,8 +269,7 @@ class Bug(NamedTuple):
 BUGS = (
     Bug(a_renamed_service_runs_beside_the_old_one, SECOND_WRITER, "rename_service saved", 169),
     Bug(a_bind_mount_keeps_no_task, OLDER_DATA, "/srv/db", 1),
-    Bug(scaling_back_keeps_any_task, OLDER_DATA, "scale lose_node", 36),
-    Bug(a_restored_cluster_believes_its_homes, OLDER_DATA, "move restore_cluster", 78),
+    Bug(a_restored_cluster_believes_its_homes, OLDER_DATA, "move restore_cluster", 390),
     Bug(a_home_waits_for_a_report, OLDER_DATA, "lose_node rename_service /srv/db", 13321),
     Bug(a_drained_node_fails_over, OLDER_DATA, "reboot fenced", 3146),
     Bug(a_failover_leaves_other_storage_behind, LAST_COPY, "long_outage fenced plain", 125),
