@@ -202,7 +202,7 @@ def test_the_printed_ways_out_of_data_that_cannot_move_work(office: Office) -> N
     servers.run("mkdir -p /srv/ledger")
     servers.type("stack volume use /srv/ledger h1")
     print(annex.migrate("--to-compose"))
-    assert annex.running_under_compose() == {"web", "agent"}
+    assert annex.running_under_compose() == {"web", "web-2", "agent"}
     assert annex.run("docker compose exec -T web cat /files/first").strip() == "written"
     annex.run("docker compose up -d ledger; docker compose --profile manual down")
 
