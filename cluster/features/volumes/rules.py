@@ -423,10 +423,12 @@ def _check_one_node(state: ClusterState, name: str) -> None:
     for service in state.services:
         is_mounted = name in volumes_of_service(service)
         if is_mounted and Storage("volume", name) not in storages.needs_of(service):
-            shared = "" if service.spec.is_global else "declare the volume `shared`, "
+            way_out = f"choose one with `stack volume use {name} NODE`"
+            if service.spec.is_global:
+                way_out = "remove the service, or give it a volume with a name of its own"
             raise FailedPrecondition(
                 f"service {service.spec.name} has several tasks, each with a volume {name} of its"
-                f" node: {shared}remove the service, or give it a volume with a name of its own"
+                f" node: {way_out}"
             )
 
 

@@ -22,7 +22,7 @@ from tools.lab.manager_group import MANAGERS, WORKERS, ManagerGroup, healed
 from tools.support.browser import WIDE, WatchedPage, chromium, opened
 from tools.support.certificates import TestAuthority
 from tools.support.dashboard_server import dashboard_address
-from tools.workloads.real_databases import PGDATA, POSTGRES_IMAGE, PSQL, postgres
+from tools.workloads.real_databases import PGDATA, PSQL, postgres
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser, Locator, Route
@@ -479,11 +479,10 @@ def asked(shop: Shop) -> Iterator[Asked]:
     group = shop.group
     host = WORKERS[0]
     group.lab.load_images(host, image_archive("guestbook"))
-    group.lab.engine(host, "POST", f"/images/{POSTGRES_IMAGE}/tag?repo=stackyard/postgres&tag=1")
     for one in WORKERS:
         group.lab.enter(one, "mkdir", "-p", "/srv/asked")
     services = {
-        "db": {**postgres(f"/srv/asked:{PGDATA}"), "image": "stackyard/postgres:1"},
+        "db": postgres(f"/srv/asked:{PGDATA}"),
         "files": {**lean(**QUICK), "volumes": ["files:/data"]},
     }
     file = group.compose_file({"services": services, "volumes": {"files": {}}})

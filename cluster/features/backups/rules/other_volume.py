@@ -232,7 +232,7 @@ def _check_mounting(target: str, mounting: _Mounting) -> None:
     if not mounting.is_binding:
         raise FailedPrecondition(
             f"service {service} has a volume {target} on each of its nodes, and a restore fills"
-            " only one: run one replica"
+            " only one: name another volume with --to-volume"
         )
 
 

@@ -127,7 +127,7 @@ async def test_what_cannot_work_is_refused_before_a_volume_is_made(lab: Lab) -> 
     with pytest.raises(FailedPrecondition, match=r"a: 1e\+03 TB are needed, and its disk has"):
         await begin(lab, size=10**15)
     with pytest.raises(FailedPrecondition, match=r"service db needs a volume .* on each of its"):
-        await begin(lab, service("db", NAME, replicas=2))
+        await begin(lab, service("db", NAME, is_global=True))
     with pytest.raises(ClusterError, match="no service of the deployment keeps its data in"):
         await begin(lab, service("db", "other"))
     assert "create" not in (*lab.a.actions, *lab.b.actions)

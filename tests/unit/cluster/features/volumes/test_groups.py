@@ -136,10 +136,12 @@ def test_a_shared_volume_moves_only_where_all_replicas_fit() -> None:
         cluster.move("uploads", "b")
 
 
-def test_a_volume_of_each_node_is_not_moved_although_its_service_has_a_shared_one() -> None:
-    cluster = Cluster(service("web", f"uploads:{SHARED}", "logs", replicas=2))
-    with pytest.raises(FailedPrecondition, match="web has several tasks, each with a volume logs"):
-        cluster.move("logs", "b")
+def test_a_volume_of_each_node_is_not_moved() -> None:
+    cluster = Cluster(service("web", "logs", replicas=2))
+    cluster.report("b", "logs")
+    cluster.do(lambda tx: tx.update(replace(cluster.service("web"), shares_storage=False)))
+    with pytest.raises(FailedPrecondition, match=r"a volume logs of its node: .* use logs NODE"):
+        cluster.move("logs", "c")
 
 
 def test_a_service_that_shares_only_a_scratch_volume_follows_and_its_constraints_count() -> None:
@@ -256,7 +258,7 @@ def test_the_home_of_a_service_that_was_scaled_or_removed_is_shown_and_not_prune
     cluster = Cluster(service("web", "data"), service("db", "shard-{{.Task.Slot}}", replicas=2))
     cluster.scale("web", 3)
     cluster.scale("db", 1)
-    assert [cluster.listed("data", one).get("IsHome") for one in "ab"] == [True, None]
+    assert cluster.listed("data", "a")["Use"] == "data"
     assert [cluster.listed(f"shard-{n}", "a").get("IsIdle") for n in (1, 2)] == [None, True]
     cluster.remove_service("web")
     cluster.remove_service("db")
