@@ -212,7 +212,9 @@ class DataCluster:
         self._interrupt_at_s = self.loop.time() + patience_s
         printed = io.StringIO()
         with redirect_stdout(printed), redirect_stderr(printed):
-            return run(list(arguments)), printed.getvalue()
+            code = run(list(arguments))
+        self._interrupt_at_s = math.inf
+        return code, printed.getvalue()
 
     def type_and_interrupt(self, arguments: Sequence[str], after_s: float) -> tuple[int, str]:
         """Run ``stack``, and press Ctrl-C within one of the leader's steps after a time."""

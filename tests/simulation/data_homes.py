@@ -67,6 +67,7 @@ _WEIGHTS = {
     "remove": 0.5,
     "use": 0.7,
     "move": 1.5,
+    "run": 0.7,
     "stop": 0.5,
     "start": 1,
     "write_late": 1,
@@ -97,6 +98,8 @@ def home_scenario_of(seed: int) -> Scenario:
         if kind in _FAULTS and rng.random() < 0.4:
             step = step._replace(wait_s=0.0, after_s=round(rng.uniform(0.1, 3), 1))
         steps.append(step)
+        if kind.startswith("prune_while") and rng.random() < 0.4:
+            steps.append(Step("bring_back", step.choice))
     return Scenario(
         project,
         (*steps, Step("heal", seed, 10.0)),
@@ -229,6 +232,8 @@ class HomeSimulation(DataSimulation):
         self.heal()
         self.activate()
         self.cluster.run_for(_SETTLING_S)
+        if self.cluster.is_calm() and self.user.happens(0.5):
+            self._create_namesakes()
         state = self.cluster.state
         kept = {one.volume for node in state.nodes for one in node.backups}
         needed = {name for service, _, name in self._mounted() if service.spec.replicas}
@@ -243,6 +248,14 @@ class HomeSimulation(DataSimulation):
             self._restore(name)
         if self._ledger.vanished.keys() & needed <= kept:
             self._expect_all_tasks(faults, "returns after restores expected")
+
+    def _create_namesakes(self) -> None:
+        """Create empty volumes by hand in place of those that the managers know to be gone."""
+        for name, host in self._ledger.vanished.items():
+            self.user.note(f"docker volume create {name}  # on the engine of {host}")
+            self.seen["empty volumes in place of vanished ones"] += 1
+            self.cluster.hosts[host].storage.create(name, {})
+        self.cluster.run_for(_SETTLING_S)
 
     def down_with_volumes(self) -> None:
         """Remove the stack with its volumes, and deploy it anew."""

@@ -361,7 +361,7 @@ class Host:
     def note_write(self, use: Use) -> int:
         """Return the number of a container's write, which the host is going to notice."""
         number = self._ledger.write(use)
-        if self.storage.is_anonymous(use.name):
+        if not self.storage.is_of_path(use.name):
             self.storage.look_soon(use.name)
         return number
 

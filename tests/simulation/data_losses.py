@@ -6,7 +6,8 @@ A volume with a write is never left, whatever its name, except in these cases:
   than a reboot takes, or has lost the volume.
 * No report can have told the managers of its first write: it is anonymous or of a project's path,
   the node's last report did not call it written, and the node has been out of touch ever since and
-  is down or removed.
+  is down, drained or removed.
+* Such a write is of a task that still runs on a drained node, and the file asks for start-first.
 * It is anonymous, the cluster was restored from a backup that is older than the volume, and its
   node has not reported to that cluster.
 
@@ -35,6 +36,7 @@ class Losses:
         self._cluster = cluster
         self._ledger = cluster.ledger
         self._has_bare_cache = scenario.project.get(CACHE) == ("VOLUME",)
+        self._starts_first = scenario.order == "start-first"
         self._renewed: set[str] = set()  # their new hosts may not have reported them yet
         self._unknown: set[tuple[str, str]] = set()  # to a restored cluster, with their hosts
 
@@ -67,8 +69,8 @@ class Losses:
         return self._has_bare_cache and name.startswith(f"{STACK}_{CACHE}.")
 
     def is_known_as_data(self, name: str, host: Host) -> bool:
-        """Whether a report has told the managers of a volume, and of its writes if it can tell so."""
-        return name in host.storage.reported and not self._is_unreported(name, host)
+        """Whether a report has told the managers of the data in a volume."""
+        return host.storage.has_reported_files(name) and not self._is_unreported(name, host)
 
     def services_without_data(self, host: Host) -> list[str]:
         """Return the services on a host that have nothing there but the project's files."""
@@ -99,7 +101,11 @@ class Losses:
             return ""
         if not host.storage.has_writes(name):
             return "unwritten"
-        is_lost = host.leader is None and (node is None or node.status.state == "down")
+        is_drained = node is not None and node.spec.availability == "drain"
+        if is_drained and self._starts_first and host.users_of(name):
+            return "with an unreported write, by start-first"
+        is_down = node is None or node.status.state == "down"
+        is_lost = host.leader is None and (is_down or not host.is_connected)
         return "with a write that no report could carry" if is_lost else ""
 
     def _is_unreported(self, name: str, host: Host) -> bool:

@@ -71,6 +71,7 @@ class HostVolumes:
         self.volumes: dict[str, NodeVolume] = {}
         self.reported: dict[str, path_records.Content] = {}  # as the managers have last heard
         self.reported_directories: dict[str, str] = {}  # the same, of those that were taken over
+        self.reported_empty: set[str] = set()  # the same, of those without a file
         self.taken_over: set[str] = set()  # volumes that have got a directory or file lately
         self._cluster = cluster
         self._host = host
@@ -114,7 +115,9 @@ class HostVolumes:
     def create(self, name: str, labels: Mapping[str, str]) -> None:
         if name in self.volumes:
             return
-        self.volumes[name] = NodeVolume(name=name, labels=labels)
+        self.volumes[name] = NodeVolume(
+            name=name, labels=labels, created_at=self._cluster.clock.now()
+        )
         self.marks[name] = self._cluster.new_id()
         if self.is_of_path(name):
             self.top(name).mkdir(parents=True)
@@ -155,17 +158,21 @@ class HostVolumes:
 
     def look_soon(self, name: str) -> None:
         """Report a volume that may hold something else now, once the host has noticed that."""
-        is_watched = self.is_of_path(name) or self.is_anonymous(name)
-        if not is_watched or name in self._looking:
+        if name not in self.volumes or name in self._looking:
             return
         now = self._described(name)
         has_moved = now.directory != self.reported_directories.get(name, "")
-        if has_moved or now.content != self.reported.get(name):
+        is_filled = name in self.reported_empty and not now.is_empty
+        if has_moved or is_filled or now.content != self.reported.get(name, ""):
             self._looking.add(name)
             self._cluster.loop.call_later(self._cluster.look_s, self._look, name)
 
     def has_unreported_write(self, name: str) -> bool:
         return self.reported.get(name) != "written" and self._holds(name) == "written"
+
+    def has_reported_files(self, name: str) -> bool:
+        """Whether the last report has shown files in this volume, and not in a former one."""
+        return name in self.reported.keys() - self.reported_empty - self._removed
 
     def _look(self, name: str) -> None:
         self._looking.remove(name)
@@ -174,11 +181,14 @@ class HostVolumes:
     def note_received(self, report: VolumesReport) -> None:
         self._removed.difference_update(report.removed)
         self.reported = {one.name: one.content for one in report.volumes}
+        self.reported_empty = {one.name for one in report.volumes if one.is_empty}
         self.reported_directories = {one.name: one.directory for one in report.volumes}
 
     def _described(self, name: str) -> NodeVolume:
         directory = source_of(self.top(name)) if self.is_of_path(name) else ""
-        return replace(self.volumes[name], content=self._holds(name), directory=directory)
+        content = self._holds(name)
+        is_empty = content == "empty" if content else not self.has_writes(name)
+        return replace(self.volumes[name], content=content, directory=directory, is_empty=is_empty)
 
     def _holds(self, name: str) -> path_records.Content:
         if self.is_of_path(name):

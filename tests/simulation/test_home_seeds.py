@@ -28,6 +28,8 @@ MUST_HAPPEN = (
     "stalls",
     "vanished volumes",
     "tasks refused by their nodes",
+    "empty volumes in place of vanished ones",
+    "returns after restores expected",
 )
 
 
