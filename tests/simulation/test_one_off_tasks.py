@@ -78,7 +78,7 @@ def test_a_service_starts_beside_the_run_that_made_its_data(data: Mount) -> None
 
 def test_a_run_of_replicas_with_a_volume_on_each_node_records_no_home() -> None:
     model, web = Runs(forbidding="a"), mounting("web", volume("data"), replicas=2)
-    model.deploy(web)
+    model.upgrade_with(web, "a", "b")
     assert (model.where("web"), model.run(web).node_id) == ("ab", "b")
     assert not homes_of(model.state)
 

@@ -119,7 +119,7 @@ def test_a_target_that_cannot_take_the_data_is_refused(lab: Lab, why: str) -> No
     source = SOURCE._replace(dumps=("data",)) if why == "is a dump" else SOURCE
     volumes = ("copy", "data") if why == "uses both" else ("copy",)
     labels = {VOLUME_LABEL: SCRATCH} if why == "scratch" else None
-    add_staging(lab, *volumes, labels=labels, replicas=2 if why == "each of its nodes" else 1)
+    add_staging(lab, *volumes, labels=labels, is_global=why == "each of its nodes")
     with pytest.raises(ClusterError, match=why):
         plan_restore(lab.store.view(), source, target, None)
 

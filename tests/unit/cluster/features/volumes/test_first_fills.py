@@ -126,8 +126,9 @@ async def test_it_joins_the_data_of_its_group_or_goes_to_the_chosen_node(lab: La
 async def test_what_cannot_work_is_refused_before_a_volume_is_made(lab: Lab) -> None:
     with pytest.raises(FailedPrecondition, match=r"a: 1e\+03 TB are needed, and its disk has"):
         await begin(lab, size=10**15)
+    on_all_nodes = {"Spec": service("db", NAME)["Spec"] | {"Mode": {"Global": {}}}}
     with pytest.raises(FailedPrecondition, match=r"service db needs a volume .* on each of its"):
-        await begin(lab, service("db", NAME, is_global=True))
+        await begin(lab, on_all_nodes)
     with pytest.raises(ClusterError, match="no service of the deployment keeps its data in"):
         await begin(lab, service("db", "other"))
     assert "create" not in (*lab.a.actions, *lab.b.actions)
