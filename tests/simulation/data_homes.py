@@ -133,6 +133,8 @@ class HomeSimulation(DataSimulation):
                 continue
             if not _may_have_replicas(self._scenario.project, _role_of(service)):
                 self.seen["second servers refused"] += bool(refusal)
+            elif self._is_split(service):
+                continue
             elif not refusal:
                 self._expect_all_tasks(faults, "replicas expected")
             elif "starts empty" not in refusal:  # a slot's volume is gone, and has backups
@@ -280,6 +282,13 @@ class HomeSimulation(DataSimulation):
         is_whole = len(self._hosts()) == len(HOSTS) == len(self.cluster.state.nodes)
         is_calm = is_whole and self.cluster.is_calm() and not self._ledger.vanished
         return is_calm and bool(self.cluster.settled_containers())
+
+    def _is_split(self, service: Service) -> bool:
+        """Whether a replica may need volumes on two nodes, as one was moved while it was unused."""
+        mounts = set(self._scenario.project[_role_of(service)])
+        has_both_kinds = bool(mounts & _OF_SLOTS) and bool(mounts - _OF_SLOTS)
+        places = {host for name in self._storage() for host in self._ledger.holders(name)}
+        return has_both_kinds and len(places) > 1
 
     def _expect_all_tasks(self, faults: int, event: str) -> None:
         """Judge that all replicas come to run, unless more than so many faults have happened."""

@@ -253,8 +253,12 @@ class Ledger:
     def remove(self, name: str, host: str, how: str) -> None:
         """Judge that a host loses the content of a volume."""
         original = self.old_copies.get(name, "")
-        is_all_that_is_left = self.newest[original] and not self.holders(original)
-        if is_all_that_is_left and self.may_remove.isdisjoint((name, original)):
+        has_successor = self.holders(original) or self._accepted[original]
+        if (
+            self.newest[original]
+            and not has_successor
+            and self.may_remove.isdisjoint((name, original))
+        ):
             self.fail(LAST_COPY, f"{name} on {host} is {how}, and {original} is gone")
         holders, accepted = self.holders(name), self._accepted[name]
         is_owed = (name, host) in self.left_behind and name not in self.may_remove
