@@ -5,6 +5,7 @@ The node's real code delivers. The judge only compares the volume's files before
 
 from typing import TYPE_CHECKING
 
+from cluster.engine.volume_directory import source_of
 from cluster.executor.fills import path_volume
 from cluster.executor.fills.fill_record import Stamp
 from cluster.executor.fills.fill_rules import Delivery
@@ -51,6 +52,8 @@ def deliver(cluster: DataCluster, storage: HostVolumes, container: Container) ->
     for fill in extensions_of(container.task.spec).container.volume_fills:
         top = storage.top(fill.volume)
         before = files_in(top)
+        if source_of(top):  # the user may have added files in place
+            cluster.ledger.unseen_files[fill.volume].update(files_in(top, fill.path))
         supply = _supply(container, fill, cluster.clock.now())
         plan = path_volume.PathVolume(top).make_ready(supply, _uses(container, fill))
         after = files_in(top)

@@ -158,6 +158,7 @@ FORMER_FAILURES = {
     "a restored volume is removed before its node has reported it": 820647,
     "a tracked manifest names a new log that git does not track": 930944,
     "a volume moves while a first write to another one is not reported": 931154,
+    "a file that no task has brought is deleted from the project": 8100666,
 }
 
 
