@@ -61,6 +61,7 @@ from cluster.model.services.service import Service
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.tasks.hooks import extensions_of
 from cluster.model.tasks.task import Task
+from cluster.model.volumes.volume import NodeVolume
 from cluster.store.change import Change
 from cluster.store.deployed_services import changed_owners
 from cluster.store.proxy import proxy_service
@@ -494,10 +495,13 @@ def _tasks_near_silent(
 def _concerns_data(change: Change, before: ClusterState, state: ClusterState) -> bool:
     """Whether a change may alter where stacks have data, or which networks they have."""
     if isinstance(change.item, Node):
-        old = before.node(change.item.id)
-        new = state.node(change.item.id)
-        return old is None or new is None or old.volumes != new.volumes
+        old, new = (_volumes_of(one.node(change.item.id)) for one in (before, state))
+        return old != new
     return isinstance(change.item, Cluster | Service | Network)
+
+
+def _volumes_of(node: Node | None) -> tuple[NodeVolume, ...]:
+    return node.volumes or () if node is not None else ()
 
 
 def _has_new_key(before: Node | None, node: Node) -> bool:

@@ -49,6 +49,8 @@ _SYSTEMD = "a host of the lab has no systemd"
 NOT_TYPED: Final = {
     "scripts/demo": "brings up three hosts of its own beside those of the tests",
     "scripts/check": "runs the tests",
+    "docker network ls -q -f label=com.stackyard.network-of -f driver=null"
+    " | xargs -r docker network rm": "needs a node that has gone back to the last release",
     "python3.15 -m venv /opt/stackyard && sudo /opt/stackyard/bin/pip install .": _INSTALLS,
     "/opt/stackyard/bin/stackd install": _SERVICES,
     "stackd install --log-level debug": _SERVICES,

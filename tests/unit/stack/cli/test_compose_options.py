@@ -202,7 +202,7 @@ volumes: {own: , both: , unused: }
     cli(*UP)
     users = {"own": ["shop_web"], "both": ["shop_db", "shop_web"], "unused": []}
     cli.engine.volumes = [
-        {"Name": f"shop_{name}", "Node": "alpha", "Services": services}
+        {"Name": f"shop_{name}", "Node": "alpha", "Use": "data", "Services": services}
         for name, services in users.items()
     ]
     cli("down", "-v", "web", code=2)

@@ -36,7 +36,7 @@ def imported_by(cli: Cli, line: str) -> set[str]:
         ("services shop", NOT_IN_LISTINGS, 58),
         ("node ls", {*NOT_IN_LISTINGS, "stack.hosts"}, 59),
         ("status shop", {"yaml", "hashlib", "stack.project_files"}, 79),
-        ("config", {"stack.project_files", "stack.engine_api.go_template"}, 159),
+        ("config", {"stack.project_files", "stack.engine_api.go_template"}, 160),
         (DEPLOY, {"stack.project_files", "cluster.rules"}, 201),
     ],
 )
