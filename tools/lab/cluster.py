@@ -7,6 +7,7 @@ import os
 import subprocess
 import tempfile
 import time
+import urllib.error
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -94,6 +95,8 @@ def wait_for[Found](
             found = look()
         except (OSError, LabError, http.client.HTTPException) as error:
             seen = error
+            if isinstance(error, urllib.error.HTTPError):  # it holds its response open
+                error.close()
         else:
             if found:
                 return found

@@ -30,6 +30,7 @@ services:
     command: ["sleep", "1000"]
     deploy: {mode: global, endpoint_mode: dnsrr}
 networks: {front: {attachable: true}}
-volumes: {data: }
+# The recording had one name for both replicas, which is refused beside a port of the host.
+volumes: {data: {name: "{{.Service.Name}}-{{.Task.Slot}}"}}
 secrets: {sec1: {file: conf.txt}}
 configs: {cfg1: {file: conf.txt}}
