@@ -117,7 +117,7 @@ def volumes_at_home(listed: Json, node_id: str) -> dict[str, Json]:
     return {one["Name"]: one for one in there if one["Use"] == "data" or one.get("IsHome")}
 
 
-def unshared_volumes(listed: Json, node_id: str) -> list[str]:
+def volumes_of_each_node(listed: Json, node_id: str) -> list[str]:
     """Return the volumes in use of which each node has its own, so that they have no backups."""
     return [
         volume["Name"]

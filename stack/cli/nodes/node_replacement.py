@@ -37,7 +37,7 @@ from stack.hosts.succession import (
     about_left_volumes,
     about_missing_data,
     succession_of,
-    unshared_volumes,
+    volumes_of_each_node,
 )
 from stack.hosts.token_port import has_remote_tokens
 
@@ -173,7 +173,7 @@ class Replacement:
         effects = [one for one in forecast["Effects"] if one["Kind"] in ("data", "backups")]
         lines = [f"{one['Name']}: {one['Text']}" for one in effects]
         lost = [one["Name"] for one in effects if one["Outcome"] in _WITHOUT_BACKUP]
-        for name in unshared_volumes(listed, node["ID"]):
+        for name in volumes_of_each_node(listed, node["ID"]):
             if name not in lost:
                 lost.append(name)
                 lines.append(f"{name}: Each node has its own, and the new node's starts empty.")
