@@ -148,18 +148,23 @@ def _keep_volume(layout: Layout, local: str, record: PathRecord) -> None:
     around = layout.data.get(layout.holder_of(local))
     is_on_host = isinstance(around, OnHost) and (local in layout.data or not is_mounted)
     is_other_kind = layout.disk.kind(local) == ("directory" if record.is_file else "file")
-    if is_on_host or is_other_kind or _travels_instead(layout, local, uses):
+    if is_on_host or is_other_kind or _travels_instead(layout, local, uses, is_mounted=is_mounted):
         if known.has_data and (is_mounted or record.kind == "volume"):
             layout.say_data_left(uses[0], record.volume)
     elif known.has_data or is_mounted:
         layout.data[local] = layout.volume_for(record.path, is_file=record.is_file)
 
 
-def _travels_instead(layout: Layout, local: str, uses: list[Use]) -> bool:
-    """Whether a path is only read from now on, and the project has files for it."""
+def _travels_instead(
+    layout: Layout, local: str, uses: list[Use], *, is_mounted: bool = False
+) -> bool:
+    """Whether a path is only read from now on, and the project has files for it.
+
+    A volume that `is_mounted` lies within the sent files, so these do not stand for it.
+    """
     if any(one.is_data for one in uses) or layout.holder_of(local):
         return False
-    if all(layout.relative(one.local) in layout.facts.sent for one in uses):
+    if not is_mounted and all(layout.relative(one.local) in layout.facts.sent for one in uses):
         return True
     paths = {max(local, one.local, key=len) for one in uses}
     contents = (layout.disk.read(one, (), READ_ONLY, layout.written) for one in paths)

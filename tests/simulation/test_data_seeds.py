@@ -159,6 +159,7 @@ FORMER_FAILURES = {
     "a tracked manifest names a new log that git does not track": 930944,
     "a volume moves while a first write to another one is not reported": 931154,
     "a file that no task has brought is deleted from the project": 8100666,
+    "a volume within a path that is sent is no longer mounted the second time": 8200026,
 }
 
 
