@@ -274,7 +274,8 @@ def remove_volumes(
 ) -> None:
     """Remove as many of the listed volumes and paths as possible, and fail if some are left."""
     errors = []
-    for one in found:
+    # An old copy is found by its own name, and by that of its volume.
+    for one in {(one["Name"], one["NodeID"], one.get("Stack")): one for one in found}.values():
         name = one["Name"]
         query = {"node": one["NodeID"], "spare": "1" if is_spare else None}
         try:

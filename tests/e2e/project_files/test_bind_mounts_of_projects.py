@@ -16,11 +16,11 @@ def test_a_directory_with_data_is_taken_over_in_place_and_outlives_its_volume(
 ) -> None:
     with manager(cluster) as machine:
         project = Checkout(machine, "bound")
-        project.write({"data/PG_VERSION": "16"})
+        project.write({"data/orders.db": "16"})
         project.describe({"db": with_mounts("./data:/data", replicas=3)})
         project.deploy()
         assert [one.host for one in machine.containers("bound")] == [MANAGER] * 3
-        project.type("stack exec bound_db.1 sh -c 'cat /data/PG_VERSION >/data/rows'")
+        project.type("stack exec bound_db.1 sh -c 'cat /data/orders.db >/data/rows'")
         assert (project.directory / "data/rows").read_text() == "16"
 
         project.type("stack rm bound")

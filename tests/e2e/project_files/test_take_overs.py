@@ -249,6 +249,10 @@ def test_a_directory_on_a_disk_of_its_own_is_waited_for_after_a_reboot(
     def on_engine(host: int) -> list[str]:
         return [one["Name"] for one in lab.engine(host, "GET", "/volumes")["Volumes"]]
 
+    def nodes_with_volume() -> list[str]:
+        listed = cluster.api("GET", "/stackyard/volumes")["Volumes"]
+        return [one["Node"] for one in listed if one["Name"] == VOLUME]
+
     mount = ("sh", "-ec", f"mount -t tmpfs tmpfs {data}; echo 1 > {data}/rows")
     lab.enter(2, *mount)
     take_over_on_h2(cluster, data)
@@ -274,7 +278,7 @@ def test_a_directory_on_a_disk_of_its_own_is_waited_for_after_a_reboot(
     [advice] = re.findall("`stack (backup restore --undo .*?)`", refused)
     cluster.stack(*advice.split(), "--yes")
     assert run(cluster, "cat /etc/rows") == lab.enter(2, "cat", f"{data}/rows").stdout == "1\n2\n"
-    wait_for("h3 to set its data aside", lambda: VOLUME not in on_engine(3))
+    wait_for("h3 to report its data as set aside", lambda: nodes_with_volume() == ["h2"])
     cluster.stack("volume", "move", VOLUME, "h3")
     [old_copy] = on_engine(2)
     assert old_copy.startswith(f"{VOLUME}-aside-")

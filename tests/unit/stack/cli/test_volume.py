@@ -83,12 +83,14 @@ def test_a_prune_removes_only_old_copies_and_unused_scratch_volumes(
     assert volumes.requests == ["DELETE s/data id-h1 1", "DELETE s/cache id-h1 1"]
 
 
-@pytest.mark.parametrize("command", ["prune", "rm rows --node h1", "rm rows"])
+@pytest.mark.parametrize(
+    "command", ["prune", "rm rows --node h1", "rm rows", "rm rows rows-aside-1"]
+)
 def test_an_old_copy_is_found_under_its_new_name(cli: Cli, volumes: Volumes, command: str) -> None:
     labels = {"com.stackyard.aside": "rows"}
     copy = volume("rows-aside-1", "h1", "copy", CopyOf="rows", Labels=labels)
     volumes.listed = [volume("rows", "h2", "data"), copy]
-    data = "rows on h2\n" if command == "rm rows" else ""
+    data = "rows on h2\n" if command.startswith("rm") and "--node" not in command else ""
     assert cli("volume", *command.split(), "--yes") == f"{data}rows-aside-1 on h1\n"
     assert cli.err == ""
 
