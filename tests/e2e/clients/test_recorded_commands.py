@@ -17,6 +17,7 @@ from typing import Any
 
 import pytest
 
+from stack.engine_api.well_known import SCRATCH, VOLUME_LABEL
 from tests.compat.trace_differences import DIFFERENCES, MEMBERS
 from tests.support.recorded_http import Exchange, Recorder, members, recording, without_ids
 from tools.lab.cluster import HOSTS, WORKERS, Cluster, wait_for
@@ -31,6 +32,9 @@ RECORDED = json.loads((TRACES / "engine-20.10.json").read_text())
 ALONE = ("0", "1", "2")  # names of what is run on a single manager begin so
 LEAVING = "90-swarm-leave"
 LAST = "91-swarm-leave-force"
+# Later commands expect tasks on every node, and only a scratch volume lets replicas spread.
+MOUNT = "--mount type=volume,"
+SPREADING_MOUNT = f"{MOUNT}volume-label={VOLUME_LABEL}={SCRATCH},"
 
 
 class Shell:
@@ -138,7 +142,8 @@ def replay(
         shell = Shell(recorder, socket, directory)
         for recorded in commands:
             name = recorded["name"]
-            code, said, asked = shell.run(recorded["command"], recorded.get("stdin", ""))
+            command = recorded["command"].replace(MOUNT, SPREADING_MOUNT)
+            code, said, asked = shell.run(command, recorded.get("stdin", ""))
             differing = problems(recorded, code, said, asked, excused)
             if name in DIFFERENCES:
                 if not differing:

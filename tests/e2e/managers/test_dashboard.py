@@ -458,6 +458,7 @@ class Asked:
 
     group: ManagerGroup
     host: int
+    path: Path
 
     def run(self, service: str, script: str) -> str:
         """Run a script in the only container of a service, once that runs."""
@@ -471,25 +472,24 @@ class Asked:
 
 
 @pytest.fixture
-def asked(shop: Shop) -> Iterator[Asked]:
-    """PostgreSQL on a path that two nodes have, and services on a named and an anonymous volume.
+def asked(shop: Shop, tmp_path: Path) -> Iterator[Asked]:
+    """PostgreSQL on a path that all nodes have, and services on a named and an anonymous volume.
 
     The last is in a stack of its own, as anonymous data stays with the other data of its stack.
     """
     group = shop.group
     host = WORKERS[0]
     group.lab.load_images(host, image_archive("guestbook"))
-    for one in WORKERS:
-        group.lab.enter(one, "mkdir", "-p", "/srv/asked")
+    (path := tmp_path / "db").mkdir()
     services = {
-        "db": postgres(f"/srv/asked:{PGDATA}"),
+        "db": postgres(f"{path}:{PGDATA}"),
         "files": {**lean(**QUICK), "volumes": ["files:/data"]},
     }
     file = group.compose_file({"services": services, "volumes": {"files": {}}})
     with paused(group, [one for one in (*MANAGERS, *WORKERS) if one != host]):
         group.stack("deploy", "--stable", "0", "--resolve-image", "never", "-c", file, "asked")
         group.deploy("loose", {"notes": {**lean(**QUICK), "volumes": ["/data"]}})
-    made = Asked(group, host)
+    made = Asked(group, host, path)
     for service in ("loose_notes", "asked_files"):
         made.run(service, "echo kept > /data/note")
     trial = "/stackyard/services/loose_notes/scale/try"
@@ -501,8 +501,6 @@ def asked(shop: Shop) -> Iterator[Asked]:
     volumes = {one["Name"] for one in group.api("GET", "/stackyard/volumes")["Volumes"]}
     own = (name for name in volumes if name.startswith(("asked_", "loose_")))
     group.stack("volume", "rm", "--yes", *own)
-    for one in WORKERS:
-        group.lab.enter(one, "rm", "-rf", "/srv/asked")
 
 
 def test_scaling_and_draining_say_first_what_they_do_to_data(
@@ -521,7 +519,7 @@ def check_scaling(shop: Shop, view: View, asked: Asked) -> None:
     audited = group.api("GET", "/stackyard/audit?limit=1")
     with group.unchanged("asked_db", "loose_notes", "asked_files"):
         view.go(shop.service("asked_db"), "1 of 1")
-        view.is_refused("Scale", replicas="2", because="--accept /srv/asked")
+        view.is_refused("Scale", replicas="2", because=f"--accept {asked.path}")
         view.go(shop.service("asked_files"), "1 of 1")
         place = f"run on h{asked.host}, because their data is there: volume asked_files"
         view.ask("Scale", place, replicas="2")
@@ -549,7 +547,7 @@ def check_drain(shop: Shop, view: View, asked: Asked) -> None:
     row = question.locator("li[data-name=loose_notes]").inner_text()
     assert "moves with data" in row
     assert "anonymous volume at /data" in row
-    for service, data in (("db", "/srv/asked"), ("files", "volume asked_files")):
+    for service, data in (("db", str(asked.path)), ("files", "volume asked_files")):
         row = question.locator(f"li[data-name=asked_{service}]").inner_text()
         assert ("stops" in row, data in row) == (True, True)
     view.cancel()
