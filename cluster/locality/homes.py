@@ -123,11 +123,14 @@ def report_volumes(
 
 
 def _note_vanished(state: ClusterState, homes: dict[str, VolumeHome], last: NodeVolume) -> None:
-    """Keep the home of a volume that has vanished there, unless nothing was lost with it."""
+    """Keep the home of a volume that has vanished there, unless nothing was lost with it.
+
+    A home that has had backups stays in any case, as they would no longer count as its own.
+    """
     home = homes[last.name]
     if home.has_vanished or is_missed(state, last, home):
         homes[last.name] = replace(home, has_vanished=True)
-    elif home.hold is None and not home.may_create:
+    elif home.hold is None and not home.may_create and not home.generation:
         _forget_or_reset(state, homes, last.name)
 
 
