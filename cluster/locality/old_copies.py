@@ -66,6 +66,9 @@ def _new_stamp(tx: Transaction) -> Timestamp:
 
 
 def _stamps(state: ClusterState) -> Iterator[Timestamp]:
-    for home in homes_of(state).values():
-        for record in home.old_copies:
-            yield time_of_stamp(record.aside.rpartition("-aside-")[2]) or Timestamp(0)
+    """Yield the stamps of all asides, as a restore may have made one in this very second."""
+    names = [record.aside for home in homes_of(state).values() for record in home.old_copies]
+    volumes = (volume for node in state.nodes for volume in node.volumes or ())
+    names += (volume.name for volume in volumes if ASIDE_LABEL in volume.labels)
+    for name in names:
+        yield time_of_stamp(name.rpartition("-aside-")[2]) or Timestamp(0)
