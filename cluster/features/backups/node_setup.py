@@ -25,5 +25,5 @@ def set_up(node: NodeContext) -> None:
     node.executor.spared.append(tests.running)
     node.volume_reports.list_backups.provide(steps.directories.list)
     steps.directories.on_change = node.volume_reports.report_soon
-    node.loops += steps.run, hooks.run
+    node.loops += volumes.lasting.run, hooks.run
     node.loops.append(partial(keep_free, steps.directories, node.directories.images))

@@ -9,7 +9,6 @@ that it is quickly updated, and is *lent* to one run at a time.
 
 import asyncio
 import contextlib
-from collections import defaultdict
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -57,8 +56,7 @@ from cluster.features.volumes.node.handlers import (
     streaming,
     watch_room,
 )
-from cluster.features.volumes.node.mirror import MIRROR_PREFIX, Mirror, can_clone
-from cluster.features.volumes.node.pending_dumps import check_restored
+from cluster.features.volumes.node.mirror import can_clone
 from cluster.features.volumes.node.programs import Send, check_rsync, push, take
 from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.model.volumes.volume import DUMP_FILE, FrozenVolume
@@ -68,7 +66,6 @@ from stack.engine_api.well_known import TASK_ID_LABEL
 from stack.engine_api.wording import format_size
 
 DUMP_SILENT_S: Final = 1800.0  # a dump that writes nothing for so long is taken to hang
-_EXPIRE_MIRRORS_EVERY_S: Final = 60  # an unused mirror costs only disk space meanwhile
 _DIRECT: Final = contextlib.nullcontext("")  # stands in for `relayed` where there is no relay
 
 
@@ -84,18 +81,16 @@ class BackupSteps:
         self._state_dir = state_dir
         self._forbidden = forbidden
         self.directories = BackupDirectories(engine)
-        self._lasting_mirrors: dict[str, Mirror] = {}  # by volume, as are the next four
-        self._known_checksums: dict[str, Known] = {}  # of plain lists
-        self._mirror_digests: dict[str, MirrorDigests] = {}
-        self._mirror_expiry_s: dict[str, float] = {}
-        self._mirror_locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._known_checksums: dict[str, Known] = {}  # of plain lists, by volume
+        self._mirror_digests: dict[str, MirrorDigests] = {}  # by volume
         self._attempt_locks = WeakValueDictionary[str, asyncio.Lock]()  # by run
         self._run_number_lock = asyncio.Lock()
         volumes.give_way.provide(self.directories.make_room)
         volumes.cleanups.append(self.directories.tidy)
+        volumes.lasting.on_removal.append(self._forget_checksums)
         volumes.handle(
             streaming(steps.LendMirror, self._lend),
-            plain(steps.RemoveMirror, lambda step: self._remove_mirror_when_free(step.volume)),
+            plain(steps.RemoveMirror, lambda step: volumes.lasting.remove(step.volume)),
             streaming(restore_steps.LendResting, partial(lend_resting, volumes)),
             plain(restore_steps.MeasureRoom, partial(measure_room, volumes, self.directories)),
             plain(restore_steps.MeasureRestored, partial(measure_restored, self.directories)),
@@ -126,56 +121,31 @@ class BackupSteps:
             plain(steps.DiscardUnwritten, self._discard),
         )
 
-    async def run(self) -> None:
-        """Remove the mirrors that no leader has asked for in time, until cancelled."""
-        while True:
-            await asyncio.sleep(_EXPIRE_MIRRORS_EVERY_S)
-            for name, until_s in list(self._mirror_expiry_s.items()):
-                if (
-                    until_s < asyncio.get_running_loop().time()
-                    and not self._mirror_locks[name].locked()
-                ):
-                    await self._remove_mirror_when_free(name)
-
     # -- at the source -----------------------------------------------------------------------
 
     async def _lend(self, step: steps.LendMirror, _: Received, send: Send) -> None:
         """Lend a volume's lasting mirror to a backup run, until the leader ends the step."""
         name = step.volume
-        async with self._mirror_locks[name]:
-            root = await self._volumes.root(name)
-            check_restored(root, name)
-            if name in self._lasting_mirrors and self._lasting_mirrors[name].mark != mark_of(root):
-                await self._remove_mirror(name)
-            if name not in self._lasting_mirrors:
-                if not await in_thread(can_clone, root):
-                    size_bytes = await in_thread(disk_usage, root)
-                    await self.directories.make_room(size_bytes)
-                    if size_bytes > room_at(root):
-                        await self._volumes.room.make_room()
-                    _check_room(f"a mirror of {name}", size_bytes, root)
-                directory = root.with_name(f"{MIRROR_PREFIX}lasting")
-                self._lasting_mirrors[name] = Mirror(root, directory, notes_changes=False)
-            self._volumes.mirrors[step.transfer_id, name] = self._lasting_mirrors[name]
+        make_room = partial(self._make_room_for_mirror, name)
+        async with self._volumes.lasting.lent(name, step.keep_s, make_room) as mirror:
+            self._volumes.mirrors[step.transfer_id, name] = mirror
             try:
                 await stay(send)
             finally:
                 del self._volumes.mirrors[step.transfer_id, name]
-                self._mirror_expiry_s[name] = asyncio.get_running_loop().time() + step.keep_s
-                with contextlib.suppress(OSError):  # the volume is gone
-                    if not room_at(root):  # the service needs the disk more
-                        await self._remove_mirror(name)
 
-    async def _remove_mirror_when_free(self, name: str) -> None:
-        async with self._mirror_locks[name]:
-            await self._remove_mirror(name)
+    async def _make_room_for_mirror(self, name: str, root: Path) -> None:
+        if await in_thread(can_clone, root):
+            return
+        size_bytes = await in_thread(disk_usage, root)
+        await self.directories.make_room(size_bytes)
+        if size_bytes > room_at(root):
+            await self._volumes.room.make_room()
+        _check_room(f"a mirror of {name}", size_bytes, root)
 
-    async def _remove_mirror(self, name: str) -> None:
+    def _forget_checksums(self, name: str) -> None:
         self._known_checksums.pop(name, None)
         self._mirror_digests.pop(name, None)
-        self._mirror_expiry_s.pop(name, None)
-        if name in self._lasting_mirrors:
-            await clean_up(self._lasting_mirrors.pop(name).remove)
 
     async def _dump(self, step: steps.Dump) -> int:
         """Run the dump command in a task's container, into the run's mirror; return the size."""
@@ -225,7 +195,7 @@ class BackupSteps:
         if isinstance(mirror, RestingData):
             return await describe_resting(self._volumes, mirror, allows_blocks=step.allows_blocks)
         name = step.volume
-        is_lasting = mirror is self._lasting_mirrors.get(name)
+        is_lasting = mirror is self._volumes.lasting.get(name)
         await in_thread(mirror.tidy)
         has_large_files = False
         if step.allows_blocks:

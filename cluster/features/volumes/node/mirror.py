@@ -56,6 +56,9 @@ RECENT_NS: Final = 5 * SECOND_NS
 Times of files are coarse, and a write sets them before its data is there.
 """
 
+MAX_CHANGED_NAMES: Final = 100_000
+"""More changed names are not kept: a walk through the mirror costs little beside so many copies."""
+
 _CHANGED_MEANWHILE: Final = frozenset(
     {errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.EINVAL, errno.ENODATA, errno.ENXIO}
     | {errno.EACCES, errno.EAGAIN, errno.ESTALE}  # a device, a file lease, a removed directory
@@ -88,12 +91,22 @@ class _Memory:
         maps: those of the large files on XFS that the last update has looked at.
         written: the blocks that have changed since `Mirror.take_changes`, or None for a file that
             may differ anywhere. Nothing is noted until that is first called.
+        names: those that have changed since `Mirror.take_changed_names`; None if any may have.
     """
 
     def __init__(self) -> None:
         self.unchanged: set[int] = set()
         self.maps: dict[int, Maps] = {}
         self.written: dict[int, Blocks | None] | None = None
+        self.names: set[bytes] | None = None
+
+    def note_name(self, name: bytes) -> None:
+        """Add to the names that have changed."""
+        if self.names is None:
+            return
+        self.names.update((name, name.rpartition(b"/")[0] or name))
+        if len(self.names) > MAX_CHANGED_NAMES:
+            self.names = None
 
     def note(self, inode: int, blocks: Blocks | None) -> None:
         """Add to the blocks of a file that have changed."""
@@ -149,6 +162,7 @@ class Mirror:
             self._directory.mkdir(mode=0o700, exist_ok=True)
             if not self.files.exists():
                 self._memory.unchanged = set()
+                self._memory.names = None
                 self.files.mkdir()
             before = self._root.stat()
             known = self._memory.unchanged
@@ -182,6 +196,19 @@ class Mirror:
             written = self._memory.written or {}
             self._memory.written = {}
         return {inode: blocks for inode, blocks in written.items() if blocks is not None}
+
+    def take_changed_names(self) -> set[bytes] | None:
+        """Return the names in the mirror that may differ from the last call; None if any may.
+
+        Names look like ``./a/b``, and the top is ``.``. Each stands for the entry itself, which may
+        be new, changed or gone, and comes with the name of its directory. All entries below a new
+        directory are named, but not those below a directory that is gone. If a file with several
+        hard links changes, or gains or loses a link, all of its names are there.
+        """
+        with self._busy:
+            names = self._memory.names
+            self._memory.names = set()
+        return names
 
     def tidy(self) -> None:
         """Delete the directories that updates have only moved out of the mirror, to save time."""
@@ -375,6 +402,8 @@ class _Update:
             if alike := large.get((status.st_size, status.st_mtime_ns)):
                 former = alike.pop()
                 os.rename(self._mirror + former, self._mirror + name)  # noqa: PTH104
+                self._memory.note_name(name)
+                self._memory.note_name(former)
                 self.renames.append(Patch(name, former=former))
 
     def _update_entry(self, name: bytes, waiting: list[bytes]) -> None:
@@ -384,6 +413,7 @@ class _Update:
             mirrored = self._status(name)
             if mirrored is None or not stat.S_ISDIR(mirrored.st_mode):
                 self._remove(name)
+                self._memory.note_name(name)
                 os.mkdir(self._mirror + name, 0o700)  # noqa: PTH102
             waiting.append(name)
             return
@@ -395,6 +425,7 @@ class _Update:
             mirrored = self._status(name)
             if mirrored is None or not os.path.samestat(mirrored, os.lstat(first)):
                 self._remove(name, is_replaced=True)
+                self._memory.note_name(name)
                 os.link(first, self._mirror + name, follow_symlinks=False)
             return
         key = _key(name, status)
@@ -415,6 +446,7 @@ class _Update:
     def _copy(self, name: bytes, status: os.stat_result) -> None:
         """Make the mirror's file, link or device equal to the volume's, with its attributes."""
         _check_not_removed(self._is_removed)
+        self._memory.note_name(name)
         source = self._source(name)
         target = self._mirror + name
         mirrored = self._status(name)
@@ -521,6 +553,8 @@ class _Update:
         for key, value in wanted.items() - present.items():
             os.setxattr(target, key, value, follow_symlinks=False)
         is_same = is_owned and wanted == present and mirrored.st_mode == status.st_mode
+        if not is_same or mirrored.st_mtime_ns != status.st_mtime_ns:
+            self._memory.note_name(name)
         if not (is_same or stat.S_ISLNK(status.st_mode)):
             os.chmod(target, stat.S_IMODE(status.st_mode))  # noqa: PTH101
         if mirrored.st_mtime_ns != status.st_mtime_ns:
@@ -541,6 +575,7 @@ class _Update:
         mirrored = self._status(name)
         if mirrored is None:
             return
+        self._memory.note_name(name)
         if stat.S_ISDIR(mirrored.st_mode):  # `Mirror.tidy` deletes it after the pause
             (self._directory / "removed").mkdir(exist_ok=True)
             os.rename(self._mirror + name, self._directory / f"removed/{mirrored.st_ino}")  # noqa: PTH104

@@ -33,6 +33,7 @@ from cluster.features.volumes.node.handlers import (
     Received,
     plain,
 )
+from cluster.features.volumes.node.lasting_mirrors import LastingMirrors
 from cluster.features.volumes.node.local_volumes import (
     STAGED_PREFIX,
     LocalVolumes,
@@ -58,6 +59,7 @@ class VolumeSteps:
     Attributes:
         kinds: the steps that have a handler, by action.
         mirrors: those of running transfers, by the ID of the transfer and the volume.
+        lasting: the mirrors that are kept between transfers.
         cleanups: remove what an earlier process has left; they run before the first step.
         report_change: tells the leader of a change that is no event of the engine.
         room: cleans up the node's disk.
@@ -76,6 +78,7 @@ class VolumeSteps:
         self.pauses = ContainerPauses(engine)
         self._is_recovered = asyncio.Event()
         volumes = LocalVolumes(engine)
+        self.lasting = LastingMirrors(volumes)
         self._source = TransferSource(volumes, self.pauses)
         target = TransferTarget(engine, volumes, self.pauses, lambda: self.report_change())  # noqa: PLW0108 - it is set later
         # The steps of other modules build on these.
