@@ -9,18 +9,15 @@ Data cannot be renamed off its disk. If that is not the engine's disk, the data 
 import errno
 import shutil
 from pathlib import Path
-from typing import Final
 
 from cluster.engine.delivery_records import put_record_inside
 from cluster.engine.directory_trees import can_rename, exchange, remove_tree, write_out
 from cluster.engine.engine import Engine
-from cluster.engine.volume_directory import KEPT_PREFIX, data_directory, data_of_aside
+from cluster.engine.volume_directory import data_directory, data_of_aside
 from cluster.errors import FailedPrecondition
-from cluster.model.volumes.volume import PENDING_DUMP
 from cluster.model.volumes.volume_recovery import ASIDE_LABEL
+from stack.engine_api.volume_markers import COPIED_DUMP, KEPT_PREFIX, PENDING_DUMP
 from stack.engine_api.well_known import NAMESPACE_LABEL
-
-_COPIED_DUMP: Final = ".stackyard-copied-dump"
 
 
 async def create_aside(engine: Engine, aside: str, *, former: str, stack: str) -> Path:
@@ -77,8 +74,8 @@ def move_dump(source: Path, target: Path) -> None:
     if can_rename(source.parent, target.parent):
         source.rename(target)
         return
-    copy = target.with_name(_COPIED_DUMP)
-    copied = source.with_name(_COPIED_DUMP)
+    copy = target.with_name(COPIED_DUMP)
+    copied = source.with_name(COPIED_DUMP)
     if not target.exists():
         remove_tree(copy)
         shutil.copytree(source, copy)

@@ -22,11 +22,13 @@ from typing import Final
 
 from cluster.runtime.log import log
 from cluster.system.durable_files import closing_descriptor
-from stack.engine_api.host_paths import NEW_RECORD_FILE, RECORD_FILE
+from stack.engine_api.volume_markers import (
+    NEW_RECORD_FILE,
+    RECORD_FILE,
+    RECORD_ID_ATTRIBUTE,
+    RECORD_PREFIX,
+)
 
-ID_ATTRIBUTE: Final = "user.stackyard.record"
-
-_PREFIX: Final = ".stackyard-record-"
 _ID_BYTES: Final = 8
 _ID: Final = re.compile(rb"[0-9a-f]{16}")
 
@@ -34,12 +36,12 @@ _ID: Final = re.compile(rb"[0-9a-f]{16}")
 def record_beside(top: Path) -> Path | None:
     """Return the record that lies beside the data and belongs to it; None if there is none."""
     try:
-        record_id = os.getxattr(top, ID_ATTRIBUTE, follow_symlinks=False)
+        record_id = os.getxattr(top, RECORD_ID_ATTRIBUTE, follow_symlinks=False)
     except OSError:
         return None
     if not _ID.fullmatch(record_id):  # containers can change the attribute
         return None
-    path = top.with_name(_PREFIX + record_id.decode())
+    path = top.with_name(RECORD_PREFIX + record_id.decode())
     return path if path.exists() else None
 
 
@@ -63,12 +65,12 @@ def write_beside(top: Path, data: bytes, *, is_new: bool) -> None:
     """
     present = None if is_new else record_beside(top)
     record_id = os.urandom(_ID_BYTES).hex()
-    path = present or top.with_name(_PREFIX + record_id)
+    path = present or top.with_name(RECORD_PREFIX + record_id)
     try:
         with closing_descriptor(_opened(top.parent)) as directory:
             write_record(directory, path.name, data, like=top.stat())
         if present is None:
-            os.setxattr(top, ID_ATTRIBUTE, record_id.encode())
+            os.setxattr(top, RECORD_ID_ATTRIBUTE, record_id.encode())
             with closing_descriptor(_opened(top)) as directory:
                 os.fsync(directory)  # before the caller removes the record inside
     finally:
@@ -78,7 +80,7 @@ def write_beside(top: Path, data: bytes, *, is_new: bool) -> None:
 def forget_beside(top: Path) -> None:
     """Remove the records beside the data, and the ID."""
     with contextlib.suppress(OSError):
-        os.removexattr(top, ID_ATTRIBUTE)
+        os.removexattr(top, RECORD_ID_ATTRIBUTE)
     _remove_all_but(top, None)
 
 
@@ -134,7 +136,7 @@ def _remove_new(directory: int) -> None:
 
 
 def _remove_all_but(top: Path, kept: Path | None) -> None:
-    for path in top.parent.glob(f"{_PREFIX}*"):
+    for path in top.parent.glob(f"{RECORD_PREFIX}*"):
         if path != kept:
             path.unlink(missing_ok=True)
 

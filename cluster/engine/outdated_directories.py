@@ -7,6 +7,9 @@ The files stay within the directory, so this works on a mount point, and rules t
 directory from git or from a build still apply. Nothing is copied or deleted.
 
 All functions block. Their argument `top` is the link of a volume (`volume_directory`).
+
+The marker `UNFINISHED_OUTDATING` is beside the link while some files may be in the directory, and
+the others in its subdirectory. If no volume has a link, the marker is in the directory itself.
 """
 
 import contextlib
@@ -20,15 +23,16 @@ from cluster.engine.directory_trees import copy_access, held_open, write_out
 from cluster.engine.volume_directory import note_directory, own_directory
 from cluster.errors import FailedPrecondition
 from cluster.system.durable_files import closing_descriptor
-from stack.engine_api.host_paths import OUTDATED_FILES, OUTDATED_NOTE, PLACEHOLDERS
-
-_MOVING: Final = ".stackyard-moving"
-"""Beside the link while some files may be in the directory, and the others in its subdirectory.
-If no volume has a link, it is in the directory itself."""
+from stack.engine_api.host_paths import PLACEHOLDERS
+from stack.engine_api.volume_markers import (
+    NEW_LINK,
+    OUTDATED_FILES,
+    OUTDATED_NOTE,
+    UNFINISHED_OUTDATING,
+)
 
 _NO_DATA: Final = frozenset({OUTDATED_FILES, OUTDATED_NOTE, "lost+found", *PLACEHOLDERS})
 
-_NEW_LINK: Final = ".stackyard-link"
 
 _NOTE: Final = """\
 What containers have written to this directory is OUTDATED. A backup of the directory lacks the
@@ -66,7 +70,7 @@ def put_away(top: Path) -> None:
             with own_directory(top) as directory:
                 _move_down(top, directory)
             _link(top, top.readlink() / OUTDATED_FILES)
-        top.with_name(_MOVING).unlink(missing_ok=True)
+        top.with_name(UNFINISHED_OUTDATING).unlink(missing_ok=True)
 
 
 def is_put_away(top: Path) -> bool:
@@ -105,11 +109,11 @@ def bring_back(top: Path) -> None:
             _link(top, top.readlink().parent)
             note_directory(top)
         with held_open(top.resolve()) as directory:
-            is_moving = top.with_name(_MOVING).exists()
+            is_moving = top.with_name(UNFINISHED_OUTDATING).exists()
             if (directory / OUTDATED_FILES).is_dir() and (is_moving or not _data_in(directory)):
                 _begin_moving(top)
                 _move_up(directory)
-            top.with_name(_MOVING).unlink(missing_ok=True)
+            top.with_name(UNFINISHED_OUTDATING).unlink(missing_ok=True)
             if (directory / OUTDATED_NOTE).is_file():
                 (directory / OUTDATED_NOTE).unlink()
 
@@ -121,7 +125,7 @@ def put_away_around(source: Path) -> Path | None:
     for directory in (source, *source.parents):
         with contextlib.suppress(OSError):
             is_marked = (directory / OUTDATED_NOTE).is_file()
-            if is_marked and (directory / _MOVING).is_dir():
+            if is_marked and (directory / UNFINISHED_OUTDATING).is_dir():
                 return directory
             if is_marked and (directory / OUTDATED_FILES).is_dir() and not _data_in(directory):
                 return directory
@@ -131,19 +135,22 @@ def put_away_around(source: Path) -> Path | None:
 def bring_back_for_bind(directory: Path, tops: Iterable[Path]) -> None:
     """Bring back the files of a directory that a user mounts again; `tops` are of all volumes."""
     with held_open(directory.resolve()) as opened, _locked(opened):
-        (opened / _MOVING).mkdir(exist_ok=True)
+        (opened / UNFINISHED_OUTDATING).mkdir(exist_ok=True)
         write_out(opened)
         for top in filter(is_put_away, tops):
             if top.resolve().parent == directory.resolve():
                 _link(top, top.readlink().parent)
         if (opened / OUTDATED_FILES).is_dir():
             _move_up(opened)
-        (opened / _MOVING).rmdir()
+        (opened / UNFINISHED_OUTDATING).rmdir()
         (opened / OUTDATED_NOTE).unlink(missing_ok=True)
 
 
 def _move_down(top: Path, directory: Path) -> None:
-    if os.path.lexists(directory / OUTDATED_FILES) and not top.with_name(_MOVING).exists():
+    if (
+        os.path.lexists(directory / OUTDATED_FILES)
+        and not top.with_name(UNFINISHED_OUTDATING).exists()
+    ):
         raise FailedPrecondition(f"it has a directory {OUTDATED_FILES} already")
     _begin_moving(top)
     (directory / OUTDATED_FILES).mkdir(mode=0o700, exist_ok=True)
@@ -175,12 +182,12 @@ def _data_in(directory: Path) -> list[str]:
 
 
 def _begin_moving(top: Path) -> None:
-    top.with_name(_MOVING).touch()
+    top.with_name(UNFINISHED_OUTDATING).touch()
     write_out(top.parent)
 
 
 def _link(top: Path, directory: Path) -> None:
-    link = top.with_name(_NEW_LINK)
+    link = top.with_name(NEW_LINK)
     link.unlink(missing_ok=True)
     link.symlink_to(directory)
     link.rename(top)

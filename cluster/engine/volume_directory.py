@@ -7,6 +7,13 @@ link. What changes the directory's files gets it from `own_directory`.
 A single file cannot be linked so. It is copied, and a link beside the data names the original
 until the first task starts: a task with the former bind mount may write to it until then.
 
+These markers of `volume_markers` lie beside the link or the copy:
+
+    DIRECTORY_MARK        the inode number and generation of the directory when it was taken over
+    UNFINISHED_RESTORE    a random text; it is renamed to FINISHED_RESTORE at the end
+    ORIGINAL_FILE         a directory with one link, which has the copy's name and leads to the file
+    KEPT_PREFIX           an empty directory, if the link leads to data that was set aside
+
 All functions but `data_directory` block. Their argument `top` is the result of `data_directory`.
 """
 
@@ -23,27 +30,17 @@ from cluster.engine.directory_trees import held_open
 from cluster.errors import FailedPrecondition
 from cluster.system.durable_files import closing_descriptor, replace_file
 from stack.engine_api.sqlite_files import LOG_SUFFIXES
-
-KEPT_PREFIX: Final = ".stackyard-kept-"
-"""Begins the name of a directory with data that was set aside on another disk (`aside_volumes`).
-Beside the link to it is a directory with just this name."""
-
-_EXCHANGING: Final = ".stackyard-exchanging"
-"""Beside the link while a restore replaces the directory's files. It holds a random text."""
-
-_EXCHANGED: Final = ".stackyard-restored"
-"""What `_EXCHANGING` is renamed to at the end."""
+from stack.engine_api.volume_markers import (
+    DETACHED_LINK,
+    DIRECTORY_MARK,
+    FINISHED_RESTORE,
+    KEPT_PREFIX,
+    NEW_COPY,
+    ORIGINAL_FILE,
+    UNFINISHED_RESTORE,
+)
 
 _RANDOM_BYTES: Final = 4
-
-_ORIGINAL: Final = ".stackyard-original"
-"""Beside the data: a directory with one link, which has the copy's name and leads to the file."""
-
-_MARK: Final = ".stackyard-directory"
-"""Beside the link: the inode number and generation of the directory when it was taken over."""
-
-_COPY: Final = ".stackyard-copy"
-_DETACHED: Final = ".stackyard-detached"
 _FS_IOC_GETVERSION: Final = 0x80087601  # <linux/fs.h>
 
 
@@ -92,7 +89,7 @@ def check_directory(top: Path) -> None:
     if not top.is_symlink():
         return
     _check_present(top)
-    if top.with_name(_EXCHANGING).exists():
+    if top.with_name(UNFINISHED_RESTORE).exists():
         raise FailedPrecondition(
             f"the restore of volume {top.parent.name} into {top.readlink()} is unfinished",
             "see `stack cluster doctor`; if it names no such restore, restore the volume again",
@@ -115,25 +112,25 @@ def own_directory(top: Path) -> Iterator[Path]:
 
 def begin_exchange(top: Path) -> None:
     """Have `check_directory` refuse a volume's directory, whose files are about to be replaced."""
-    replace_file(top.with_name(_MARK), [_identity(top).encode()])
-    replace_file(top.with_name(_EXCHANGING), [os.urandom(_RANDOM_BYTES).hex().encode()])
+    replace_file(top.with_name(DIRECTORY_MARK), [_identity(top).encode()])
+    replace_file(top.with_name(UNFINISHED_RESTORE), [os.urandom(_RANDOM_BYTES).hex().encode()])
 
 
 def end_exchange(top: Path) -> None:
     """Let the directory be used again, with a new `mark_of`."""
-    top.with_name(_EXCHANGING).rename(top.with_name(_EXCHANGED))
+    top.with_name(UNFINISHED_RESTORE).rename(top.with_name(FINISHED_RESTORE))
     _write_out(top.parent)
 
 
 def note_directory(top: Path) -> None:
     """Remember which directory a volume's link leads to now."""
-    top.with_name(_MARK).write_text(_identity(top))
+    top.with_name(DIRECTORY_MARK).write_text(_identity(top))
 
 
 def copy_file(top: Path, original: Path, name: str) -> None:
     """Copy a file into a volume under a name, and note that the copy is not final."""
-    top.with_name(_ORIGINAL).mkdir(mode=0o700, exist_ok=True)
-    (top.with_name(_ORIGINAL) / name).symlink_to(original)
+    top.with_name(ORIGINAL_FILE).mkdir(mode=0o700, exist_ok=True)
+    (top.with_name(ORIGINAL_FILE) / name).symlink_to(original)
     renew_copy(top)
 
 
@@ -146,8 +143,8 @@ def renew_copy(top: Path) -> None:
 
 def forget_source(top: Path) -> None:
     """Forget what is noted about the directory or file of a volume that gets other data."""
-    top.with_name(_MARK).unlink(missing_ok=True)
-    top.with_name(_EXCHANGING).unlink(missing_ok=True)
+    top.with_name(DIRECTORY_MARK).unlink(missing_ok=True)
+    top.with_name(UNFINISHED_RESTORE).unlink(missing_ok=True)
     with _locked_original(top) as link:
         if link is not None:
             _forget(link)
@@ -156,20 +153,20 @@ def forget_source(top: Path) -> None:
 def detach(top: Path) -> None:
     """Rename a volume's link, so that the engine can remove the volume, and cannot mount it."""
     if top.is_symlink():
-        top.rename(top.with_name(_DETACHED))
+        top.rename(top.with_name(DETACHED_LINK))
 
 
 def attach_again(top: Path) -> None:
     """Undo `detach` for a volume that was not removed."""
-    if top.with_name(_DETACHED).is_symlink():
-        top.with_name(_DETACHED).rename(top)
+    if top.with_name(DETACHED_LINK).is_symlink():
+        top.with_name(DETACHED_LINK).rename(top)
 
 
 def mark_of(top: Path, opened: Path | None = None) -> str:
     """Return a text that changes if a volume's data is replaced, which may be `opened` already."""
     mark = _identity(opened or top)
-    if top.is_symlink() and top.with_name(_EXCHANGED).exists():
-        return f"{mark}-{top.with_name(_EXCHANGED).read_text()}"
+    if top.is_symlink() and top.with_name(FINISHED_RESTORE).exists():
+        return f"{mark}-{top.with_name(FINISHED_RESTORE).read_text()}"
     return mark
 
 
@@ -199,7 +196,7 @@ def _identity(directory: Path) -> str:
 
 def _original_link(top: Path) -> Path | None:
     try:
-        return next(top.with_name(_ORIGINAL).iterdir(), None)
+        return next(top.with_name(ORIGINAL_FILE).iterdir(), None)
     except FileNotFoundError:
         return None
 
@@ -210,7 +207,7 @@ def _locked_original(top: Path) -> Iterator[Path | None]:
     if _original_link(top) is None:
         yield None
         return
-    with closing_descriptor(_opened(top.with_name(_ORIGINAL))) as lock:
+    with closing_descriptor(_opened(top.with_name(ORIGINAL_FILE))) as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         yield _original_link(top)
 
@@ -231,7 +228,7 @@ def _copy(link: Path, top: Path) -> None:
 
 def _copy_one(source: Path, top: Path, name: str) -> None:
     """Copy a file into a volume with its owner, mode and times."""
-    new = top.with_name(_COPY)
+    new = top.with_name(NEW_COPY)
     with source.open("rb") as original, new.open("wb") as copy:
         status = os.fstat(original.fileno())
         shutil.copyfileobj(original, copy)
@@ -250,7 +247,7 @@ def _forget(link: Path) -> None:
 
 def _first_mark(top: Path) -> str:
     try:
-        return top.with_name(_MARK).read_text()
+        return top.with_name(DIRECTORY_MARK).read_text()
     except FileNotFoundError:
         return ""
 

@@ -7,14 +7,14 @@ import hashlib
 import re
 from typing import Final
 
+from stack.engine_api.volume_markers import HOST_NAME_PREFIX
+
 MIGRATED_LABEL: Final = "com.stackyard.migrated-host-names"
 """On a new service: the host names of Compose's containers, as in "1=3fa2c1d09b7e 2=…".
 
 The leader stores the names with the service and drops the label, so no stored spec has it.
 """
 
-ATTRIBUTE_PREFIX: Final = "user.stackyard.host."
-"""Begins the extended attributes in which a directory with data records host names."""
 
 READABLE_LETTERS: Final = 30
 DIGEST_DIGITS: Final = 6
@@ -28,7 +28,7 @@ _GENERATED: Final = re.compile(
 def record_attribute(service: str, place: str) -> str:
     """Return the attribute with the host name of a replica; `place` is its slot, or its node."""
     digest = hashlib.sha256(f"{service} {place}".encode(errors="replace")).hexdigest()
-    return ATTRIBUTE_PREFIX + digest[:_ATTRIBUTE_DIGITS]
+    return HOST_NAME_PREFIX + digest[:_ATTRIBUTE_DIGITS]
 
 
 def is_generated(name: str) -> bool:

@@ -10,6 +10,8 @@ from typing import Final
 
 import msgspec
 
+from stack.engine_api.volume_markers import RECORD_FILE as RECORD_FILE  # noqa: PLC0414
+
 SAME_PATHS_LABEL: Final = "com.stackyard.same-paths"
 """On a service: a JSON list of the sources of its bind mounts that are the same on all nodes."""
 
@@ -29,15 +31,6 @@ DIRECTORY_LABEL: Final = "com.stackyard.directory"
 It is for those who look at the engine. Nothing is decided by it, and nodes do not report it.
 """
 
-OUTDATED_FILES: Final = "stackyard-outdated"
-"""In a directory that a volume's data has left: the subdirectory with its former files."""
-
-OUTDATED_NOTE: Final = "STACKYARD-OUTDATED.txt"
-"""In a directory that a volume's data has left: the file that says so."""
-
-RECORD_FILE: Final = ".stackyard-delivered"
-NEW_RECORD_FILE: Final = ".stackyard-delivered-new"
-"""At the top of a volume's data while it travels: the record of the project's delivered files."""
 
 PLACEHOLDERS: Final = frozenset({".gitkeep", ".gitignore", ".keep"})
 """The names of files that only keep a directory in git."""

@@ -24,7 +24,7 @@ from msgspec.structs import replace
 
 from stack.engine_api.content_digest import content_digest
 from stack.engine_api.file_comparison import Comparison
-from stack.engine_api.host_paths import OUTDATED_FILES, is_within, normal_path, overlap
+from stack.engine_api.host_paths import is_within, normal_path, overlap
 from stack.engine_api.losses import Loss
 from stack.engine_api.project_files import (
     FILES_LABEL,
@@ -34,6 +34,7 @@ from stack.engine_api.project_files import (
     Overwrite,
     pack_archive,
 )
+from stack.engine_api.volume_markers import OUTDATED_FILES
 from stack.project_files.cluster import NodeAway
 from stack.project_files.content import LARGE, LARGE_READ_ONLY, WRITABLE, Content, Limits
 from stack.project_files.facts import Fill

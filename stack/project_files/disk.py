@@ -21,8 +21,9 @@ from msgspec.structs import replace
 
 from stack.compose.variables import is_utf8
 from stack.engine_api.databases import has_database_files, has_only_redis_files
-from stack.engine_api.host_paths import OUTDATED_FILES, OUTDATED_NOTE, PLACEHOLDERS, is_within
+from stack.engine_api.host_paths import PLACEHOLDERS, is_within
 from stack.engine_api.project_files import Entry
+from stack.engine_api.volume_markers import OUTDATED_FILES, OUTDATED_NOTE
 from stack.project_files.access import Checkout
 from stack.project_files.content import (
     NOTHING_WRITTEN,

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from cluster.executor.fills.record_places import ATTRIBUTE
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volumes.offsite import Destination, OffsiteSnapshot
+from stack.engine_api.volume_markers import RECORD_ATTRIBUTE
 from tests.support.restic_keys import create_repository
 from tools.lab.cluster import wait_for
 from tools.lab.programs import tool
@@ -36,7 +36,7 @@ def data(tmp_path: Path) -> Path:
     (directory / "link").symlink_to("/etc/hostname")
     os.chown(directory, 70, 70)
     directory.chmod(0o750)
-    os.setxattr(directory, ATTRIBUTE, b"\0the record of a fill")
+    os.setxattr(directory, RECORD_ATTRIBUTE, b"\0the record of a fill")
     return directory
 
 

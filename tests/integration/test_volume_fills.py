@@ -15,9 +15,10 @@ from cluster.model.services.container import FileTarget, Mount, SecretReference,
 from cluster.model.services.secrets_configs import Secret, SecretSpec
 from cluster.model.services.service import TaskExtensions
 from cluster.model.tasks.task import OneOff, Task, TaskStatus
-from cluster.model.volumes.volume import DUMP_FILE, PENDING_DUMP
+from cluster.model.volumes.volume import DUMP_FILE
 from stack.engine_api.extensions import ContainerExtensions, ProjectFile, VolumeFill
 from stack.engine_api.project_files import TARGETS, Entry, pack
+from stack.engine_api.volume_markers import PENDING_DUMP
 from tests.integration.conftest import RealEngine
 from tests.integration.nodes import MARKS, Node, S, a_node, a_task, ended, until
 

@@ -15,7 +15,6 @@ from collections.abc import Collection, Iterator
 from typing import Final, Literal, NamedTuple, Protocol
 
 from cluster.executor.fills.fill_record import (
-    RESERVED,
     Delivered,
     Record,
     digest_of,
@@ -25,6 +24,7 @@ from cluster.executor.fills.fill_record import (
 )
 from stack.engine_api.path_records import Content
 from stack.engine_api.project_files import Origin
+from stack.engine_api.volume_markers import INSIDE_NAMES
 
 CACHE: Final = "__pycache__"
 """Python makes it anew from the source files beside it, so it is nobody's data."""
@@ -164,7 +164,7 @@ class ContainerWrites:
             parent = directories.pop()
             for name, kind in self._volume.names(parent):
                 path = posixpath.join(parent, name)
-                if name == _REPOSITORY or path in RESERVED:
+                if name == _REPOSITORY or path in INSIDE_NAMES:
                     continue
                 yield path
                 if kind == "directory":
@@ -173,7 +173,7 @@ class ContainerWrites:
     def _listed(self, directory: str) -> Iterator[tuple[str, Kind]]:
         for name, kind in self._volume.names(directory):
             path = posixpath.join(directory, name)
-            if path not in RESERVED and not (name == CACHE and kind == "directory"):
+            if path not in INSIDE_NAMES and not (name == CACHE and kind == "directory"):
                 yield path, kind
 
     def _is_made(self, path: str, kind: Kind) -> bool:

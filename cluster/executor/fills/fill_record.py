@@ -15,12 +15,7 @@ from typing import Final, Literal, NamedTuple
 import msgspec
 
 from cluster.executor.fills.file_access import Access, access_of
-from stack.engine_api.host_paths import NEW_RECORD_FILE, RECORD_FILE
 from stack.engine_api.project_files import DEEPEST, Entry, Origin, size_of
-
-STAGING: Final = ".stackyard-new"
-RESERVED: Final = frozenset({RECORD_FILE, NEW_RECORD_FILE, STAGING})
-"""The names at the top of a volume that belong to neither the project nor the containers."""
 
 MOST_RECORD_BYTES: Final = 32 << 20
 """Before compression; enough for 50,000 long paths that are all being replaced."""

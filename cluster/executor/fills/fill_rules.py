@@ -27,7 +27,6 @@ from msgspec.structs import replace
 from cluster.executor.fills.container_writes import CACHE, ContainerWrites, VolumeView, is_cache
 from cluster.executor.fills.file_access import Access
 from cluster.executor.fills.fill_record import (
-    RESERVED,
     Delivered,
     Obeyed,
     Record,
@@ -39,6 +38,7 @@ from cluster.executor.fills.fill_record import (
     parent_of,
 )
 from stack.engine_api.project_files import Archive, Entry, Origin, Overwrite
+from stack.engine_api.volume_markers import INSIDE_NAMES
 
 _OBSTACLES_OF_A_PATH: Final = 10  # so many are named
 _NUMBER: Final = re.compile(r"\d+")
@@ -107,7 +107,7 @@ def files_of(entries: Iterable[Entry], top: str) -> dict[str, Entry]:
         path = one.path or (top.rpartition("/")[2] if one.kind == "file" else "")
         is_usual = one.mode is None and one.owner is None
         is_deliverable = is_inside(path) if path else not is_usual
-        is_reserved = path.partition("/")[0] in RESERVED or is_cache(path)
+        is_reserved = path.partition("/")[0] in INSIDE_NAMES or is_cache(path)
         if one.top == top and is_deliverable and not is_reserved:
             files[path] = one
     return files

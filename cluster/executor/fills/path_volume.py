@@ -20,9 +20,10 @@ from cluster.executor.fills.volume_changes import Opener, inline_content
 from cluster.executor.fills.volume_files import VolumeFiles, locked_volume
 from cluster.executor.fills.volume_owners import VolumeOwners
 from cluster.executor.fills.volume_tree import name_of
-from cluster.model.volumes.volume import DUMP_FILE, PENDING_DUMP
+from cluster.model.volumes.volume import DUMP_FILE
 from cluster.system import libc
 from stack.engine_api.project_files import Entry
+from stack.engine_api.volume_markers import PENDING_DUMP
 
 
 class Use(NamedTuple):

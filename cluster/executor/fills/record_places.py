@@ -21,9 +21,8 @@ from cluster.engine.delivery_records import forget_beside, record_beside, write_
 from cluster.executor.fills.fill_record import MOST_RECORD_BYTES, Record, decoded, encoded
 from cluster.executor.fills.volume_tree import VolumeTree
 from cluster.system.durable_files import closing_descriptor
-from stack.engine_api.host_paths import RECORD_FILE
+from stack.engine_api.volume_markers import DIRECTORY_RECORD_PREFIX, RECORD_ATTRIBUTE, RECORD_FILE
 
-ATTRIBUTE: Final = "user.stackyard.delivered"
 _ATTRIBUTE_BYTES: Final = 3000  # ext4 has 4 KiB for all attributes of a directory
 _HASH_DIGITS: Final = 16  # of a directory's path, in the name of its stored record
 
@@ -94,11 +93,11 @@ class RecordPlace:
         Its name has a hash of that directory's path, as the volume may later take over another one.
         """
         directory = hashlib.sha256(bytes(self._top.readlink())).hexdigest()[:_HASH_DIGITS]
-        return self._top.with_name(f"{RECORD_FILE}-{directory}")
+        return self._top.with_name(DIRECTORY_RECORD_PREFIX + directory)
 
     def _read_with_data(self) -> bytes:
         with contextlib.suppress(OSError):
-            return os.getxattr(self._tree.top, ATTRIBUTE)
+            return os.getxattr(self._tree.top, RECORD_ATTRIBUTE)
         if self._has_file_inside():
             with self._tree.reading(RECORD_FILE) as file:
                 return file.read(MOST_RECORD_BYTES)
@@ -112,7 +111,7 @@ class RecordPlace:
         if len(data) > _ATTRIBUTE_BYTES:
             return False
         try:
-            os.setxattr(self._tree.top, ATTRIBUTE, data)
+            os.setxattr(self._tree.top, RECORD_ATTRIBUTE, data)
         except OSError:
             return False
         return True
@@ -130,10 +129,10 @@ class RecordPlace:
 
     def _remove_attribute(self) -> None:
         with contextlib.suppress(OSError):
-            os.removexattr(self._tree.top, ATTRIBUTE)
+            os.removexattr(self._tree.top, RECORD_ATTRIBUTE)
 
 
 def forget_deliveries(top: Path) -> None:
     """Drop the record of a user's own directory, whose files are replaced by others."""
-    for stored in top.parent.glob(f"{RECORD_FILE}-*"):
+    for stored in top.parent.glob(f"{DIRECTORY_RECORD_PREFIX}*"):
         stored.unlink()

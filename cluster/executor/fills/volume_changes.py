@@ -15,11 +15,12 @@ from collections.abc import Callable, Iterator
 from typing import BinaryIO, Final
 
 from cluster.executor.fills.file_access import Owner
-from cluster.executor.fills.fill_record import STAGING, Delivered, directories_above, parent_of
+from cluster.executor.fills.fill_record import Delivered, directories_above, parent_of
 from cluster.executor.fills.volume_tree import ENTER, VolumeTree, name_of, unless_gone
 from cluster.system import libc
 from cluster.system.durable_files import closing_descriptor
 from stack.engine_api.project_files import Entry
+from stack.engine_api.volume_markers import NEW_DELIVERY
 
 Opener = Callable[[Entry], BinaryIO]
 """Opens the content of a file of an archive."""
@@ -37,9 +38,9 @@ def inline_content(entry: Entry) -> BinaryIO:
 def staging_in(tree: VolumeTree, root: Owner) -> Iterator[Staging]:
     """Yield an empty staging directory; the containers' root is `root` on the host."""
     _remove_staging(tree)
-    os.mkdir(STAGING, 0o700, dir_fd=tree.top)
+    os.mkdir(NEW_DELIVERY, 0o700, dir_fd=tree.top)
     try:
-        with closing_descriptor(os.open(STAGING, ENTER, dir_fd=tree.top)) as directory:
+        with closing_descriptor(os.open(NEW_DELIVERY, ENTER, dir_fd=tree.top)) as directory:
             yield Staging(tree, directory, root)
     finally:
         _remove_staging(tree)
@@ -190,9 +191,9 @@ def write_out(tree: VolumeTree, paths: list[str]) -> None:
 
 
 def _remove_staging(tree: VolumeTree) -> None:
-    for name, _ in list(tree.names(STAGING)):
-        remove(tree, f"{STAGING}/{name}")
-    remove(tree, STAGING)
+    for name, _ in list(tree.names(NEW_DELIVERY)):
+        remove(tree, f"{NEW_DELIVERY}/{name}")
+    remove(tree, NEW_DELIVERY)
 
 
 def _owner_of(status: os.stat_result) -> Owner:

@@ -17,8 +17,8 @@ from cluster.model.ids import ServiceId, TaskId
 from cluster.model.tasks.host_names import short_service_name
 from cluster.model.tasks.task import Task
 from cluster.system.durable_files import closing_descriptor
+from stack.engine_api.volume_markers import FIRST_START_PREFIX
 
-_PREFIX: Final = "user.stackyard.first-start."
 _DIGITS: Final = 8
 
 _MAX_DIRECTORIES: Final = 100
@@ -76,4 +76,6 @@ def is_empty(directory: Path) -> bool:
 
 
 def _attribute(task: Task) -> str:
-    return _PREFIX + hashlib.sha256(short_service_name(task).encode()).hexdigest()[:_DIGITS]
+    return (
+        FIRST_START_PREFIX + hashlib.sha256(short_service_name(task).encode()).hexdigest()[:_DIGITS]
+    )

@@ -18,8 +18,9 @@ from typing import Final, NamedTuple
 from cluster.model.tasks.host_names import first_host_name, short_service_name
 from cluster.model.tasks.task import Naming, Task
 from cluster.system.durable_files import closing_descriptor
-from stack.engine_api.host_names import ATTRIBUTE_PREFIX, is_generated, record_attribute
+from stack.engine_api.host_names import is_generated, record_attribute
 from stack.engine_api.host_paths import normal_path
+from stack.engine_api.volume_markers import HOST_NAME_PREFIX
 
 _FORMAT: Final = "1"
 _DIGITS: Final = 8
@@ -129,7 +130,7 @@ def _claim(
 def _records_in(directory: Path) -> dict[str, _Record]:
     """Return the valid records of a directory by their attributes."""
     try:
-        attributes = [one for one in os.listxattr(directory) if one.startswith(ATTRIBUTE_PREFIX)]
+        attributes = [one for one in os.listxattr(directory) if one.startswith(HOST_NAME_PREFIX)]
     except OSError:
         return {}
     records = {}

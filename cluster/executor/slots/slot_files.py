@@ -24,14 +24,15 @@ from typing import Final
 import msgspec
 
 from cluster.engine.directory_trees import exchange, remove_tree, write_out
-from cluster.model.volumes.volume import PENDING_DUMP
 from cluster.system.durable_files import closing_descriptor, replace_file
 from stack.engine_api.path_records import Content
-
-_RECORD: Final = ".stackyard-given"
-_BETWEEN: Final = ".stackyard-exchanged"
-_FORMER: Final = ".stackyard-former-"
-"""Begins the name of a directory like the volume's own; the ID of its container follows."""
+from stack.engine_api.volume_markers import (
+    FORMER_PREFIX,
+    IMAGE_RECORD,
+    PENDING_DUMP,
+    TRADED_DATA,
+    shows_work,
+)
 
 _CACHE: Final = "__pycache__"
 _DIGEST_BYTES: Final = 16
@@ -76,7 +77,7 @@ def own_content(top: Path) -> Content:
 def given_to(top: Path) -> Given | None:
     """Return the record of a directory if its files are still those of the image, else None."""
     try:
-        given = msgspec.json.decode(top.with_name(_RECORD).read_bytes(), type=Given)
+        given = msgspec.json.decode(top.with_name(IMAGE_RECORD).read_bytes(), type=Given)
         found = _described(top, given.image, given.mount_points, given.entries)
     except OSError, msgspec.DecodeError:
         return None
@@ -86,7 +87,7 @@ def given_to(top: Path) -> Given | None:
 def record(top: Path, image: str, mount_points: Set[str], like: Path | None = None) -> None:
     """Note that an image gave a directory the files that it has now, or that `like` has."""
     given = _described(like or top, image, mount_points)
-    replace_file(top.with_name(_RECORD), [msgspec.json.encode(given)])
+    replace_file(top.with_name(IMAGE_RECORD), [msgspec.json.encode(given)])
 
 
 def seal(top: Path, image: str, mount_points: Set[str]) -> None:
@@ -107,7 +108,7 @@ def seal(top: Path, image: str, mount_points: Set[str]) -> None:
 
 def has_record(top: Path) -> bool:
     """Whether it is known what an image gave a directory."""
-    return top.with_name(_RECORD).exists()
+    return top.with_name(IMAGE_RECORD).exists()
 
 
 def note_made(top: Path) -> None:
@@ -118,16 +119,17 @@ def note_made(top: Path) -> None:
 
 def is_spare(top: Path) -> bool:
     """Whether a volume was made for a task, has no data, and takes part in no transfer."""
-    beside = {one.name for one in top.parent.glob(".stackyard-*")}
-    return beside == {_RECORD} and own_content(top) != "written"
+    if not has_record(top) or shows_work(entry.name for entry in top.parent.iterdir()):
+        return False
+    return own_content(top) != "written"
 
 
 def trade(top: Path, other: Path) -> None:
     """Exchange the files of a volume with those of another directory, each with its record."""
     with _locked(top, fcntl.LOCK_EX):
         _exchange(top, other)
-        own = top.with_name(_RECORD)
-        others = other.with_name(_RECORD)
+        own = top.with_name(IMAGE_RECORD)
+        others = other.with_name(IMAGE_RECORD)
         if own.exists() and others.exists():
             _exchange(own, others)
         elif own.exists():
@@ -138,15 +140,15 @@ def trade(top: Path, other: Path) -> None:
 
 def leave_to(top: Path, container_id: str) -> None:
     """Make a volume's directory the former one of a running container; the volume is then empty."""
-    former = top.with_name(f"{_FORMER}{container_id}") / top.name
+    former = top.with_name(f"{FORMER_PREFIX}{container_id}") / top.name
     former.mkdir(parents=True)
     trade(top, former)
 
 
 def formers_of(top: Path) -> dict[str, Path]:
     """Return the former directories of a volume, by the IDs of their containers."""
-    found = sorted(top.parent.glob(f"{_FORMER}*"))
-    return {one.name.removeprefix(_FORMER): one / top.name for one in found}
+    found = sorted(top.parent.glob(f"{FORMER_PREFIX}*"))
+    return {one.name.removeprefix(FORMER_PREFIX): one / top.name for one in found}
 
 
 def remove_former(top: Path, former: Path) -> None:
@@ -169,7 +171,7 @@ def _exchange(first: Path, second: Path) -> None:
     except OSError as error:
         if error.errno != errno.EINVAL:
             raise
-        between = first.with_name(_BETWEEN)  # ZFS before 2.2 cannot do it in one step
+        between = first.with_name(TRADED_DATA)  # ZFS before 2.2 cannot do it in one step
         first.rename(between)
         second.rename(first)
         between.rename(second)

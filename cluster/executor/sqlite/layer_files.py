@@ -21,8 +21,8 @@ from cluster.executor.sqlite.file_mounts import FileMount
 from cluster.model.spec_struct import Json
 from cluster.system.durable_files import closing_descriptor
 from stack.engine_api.sqlite_files import LOG_SUFFIXES
+from stack.engine_api.volume_markers import RESCUED_FILES
 
-_STAGING: Final = ".stackyard-from-container"  # beside the volume's data
 _PERMISSIONS: Final = 0o666
 _TICK_S: Final = 1.0
 """A file that is newer than a container's end by less than this may still be its own work."""
@@ -47,7 +47,7 @@ async def rescue(
         return
     async with engine.export(container["Id"]) as chunks:
         stream = _BlockingStream(chunks, asyncio.get_running_loop())
-        await asyncio.to_thread(_stage, stream, names, top.with_name(_STAGING))
+        await asyncio.to_thread(_stage, stream, names, top.with_name(RESCUED_FILES))
     await asyncio.to_thread(_put_in_place, top, mount.path)
 
 
@@ -108,7 +108,7 @@ def _put_in_place(top: Path, database: str) -> None:
 
     A new database comes last. If the process dies before that, the next one repeats the rescue.
     """
-    staging = top.with_name(_STAGING)
+    staging = top.with_name(RESCUED_FILES)
     has_database = (staging / database).exists()
     for name in (database + suffix for suffix in LOG_SUFFIXES):
         if (staging / name).exists():

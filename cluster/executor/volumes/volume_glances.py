@@ -18,9 +18,10 @@ from typing import Final, NamedTuple, NoReturn
 
 from cluster.engine.volume_directory import data_directory
 from cluster.model.spec_struct import Json
-from cluster.model.volumes.volume import PENDING_DUMP, is_own
+from cluster.model.volumes.volume import is_own
 from cluster.runtime.task_group import wait_at_most
 from stack.engine_api.databases import has_database_files
+from stack.engine_api.volume_markers import PENDING_DUMP
 
 MAX_DEPTH: Final = 3
 """PGDATA may lie this many levels below the top."""

@@ -17,12 +17,8 @@ from cluster.model.nodes.node import Node
 from cluster.model.tasks.volume_mounts import all_mounts
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.store.state import ClusterState
-from stack.engine_api.host_paths import (
-    OUTDATED_FILES,
-    OUTDATED_NOTE,
-    is_within,
-    normal_path,
-)
+from stack.engine_api.host_paths import is_within, normal_path
+from stack.engine_api.volume_markers import OUTDATED_FILES, OUTDATED_NOTE
 
 _MAX_DELAY_NS: Final = 24 * 3600 * SECOND_NS
 """The directory of an old copy is not touched later than this, as it may have a new use by then."""

@@ -30,7 +30,6 @@ UNWRITTEN: Final = ("given", "empty")
 """The values of `content` for a volume that no container has written to."""
 
 DUMP_FILE: Final = "dump"
-PENDING_DUMP: Final = ".stackyard-dump"  # beside a volume's data, until that is restored from it
 
 LINK_PORT: Final = 2378
 LISTEN: Final = "listen"

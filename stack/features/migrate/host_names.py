@@ -11,7 +11,8 @@ from pathlib import Path
 import msgspec
 
 from stack.engine.connection import Connection
-from stack.engine_api.host_names import ATTRIBUTE_PREFIX, MIGRATED_LABEL, is_generated
+from stack.engine_api.host_names import MIGRATED_LABEL, is_generated
+from stack.engine_api.volume_markers import HOST_NAME_PREFIX
 from stack.features.migrate.anonymous_data import directory_of
 from stack.features.migrate.facts import Facts
 from stack.translate.stack_spec import StackSpec
@@ -43,5 +44,5 @@ def forget_recorded_names(engine: Connection, facts: Facts) -> None:
 
 def _remove_records(directory: Path) -> None:
     for attribute in os.listxattr(directory):
-        if attribute.startswith(ATTRIBUTE_PREFIX):
+        if attribute.startswith(HOST_NAME_PREFIX):
             os.removexattr(directory, attribute)

@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
-from stack.engine_api.host_paths import OUTDATED_FILES, OUTDATED_NOTE, RECORD_FILE
+from stack.engine_api.volume_markers import OUTDATED_FILES, OUTDATED_NOTE, RECORD_FILE
 from stack.errors import StackError
 
 _RSYNC: Final = ("rsync", "-aHAXS", "--numeric-ids", "--checksum", "--backup")

@@ -17,9 +17,10 @@ from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.connection import Connection
 from stack.engine.payloads import Json
-from stack.engine_api.host_paths import OUTDATED_FILES, PATH_LABEL, is_within, normal_path
+from stack.engine_api.host_paths import PATH_LABEL, is_within, normal_path
 from stack.engine_api.project_files import Archive, pack_archive
 from stack.engine_api.spare_volumes import original_name
+from stack.engine_api.volume_markers import OUTDATED_FILES
 from stack.engine_api.wording import format_size
 from stack.errors import NotFound, StackError
 from stack.features.migrate.anonymous_data import directory_of

@@ -16,7 +16,7 @@ import pytest
 from cluster.features.backups.node.segments import LARGE_BYTES
 from cluster.features.backups.rules.offsite import the_offsite
 from cluster.replication.backup_file import decrypt_backup
-from stack.engine_api.host_names import ATTRIBUTE_PREFIX
+from stack.engine_api.volume_markers import HOST_NAME_PREFIX
 from stack.hosts.destination import SSH_LABEL
 from tests.support.restic_keys import create_repository
 from tools.lab.cluster import Cluster, wait_for
@@ -201,7 +201,7 @@ def test_a_destroyed_cluster_comes_back_on_other_hosts(
     assert lab.path_in(OLD_WORKER, f"{copied['Mountpoint']}/file").read_text() == "photo\n"
     assert lab.path_in(OLD_WORKER, f"{copied['Mountpoint']}/large").read_bytes() == large
     top = lab.path_in(OLD_WORKER, copied["Mountpoint"])
-    [record] = [one for one in os.listxattr(top) if one.startswith(ATTRIBUTE_PREFIX)]
+    [record] = [one for one in os.listxattr(top) if one.startswith(HOST_NAME_PREFIX)]
     assert inside("db", "hostname").strip() in os.getxattr(top, record).decode().split()
     stack("volume", "rm", "--yes", "copy_uploads")
     inside("db", "echo second > /data/file")

@@ -5,7 +5,8 @@ import re
 from pathlib import Path
 from typing import Any
 
-from stack.engine_api.host_paths import DIRECTORY_LABEL, OUTDATED_FILES, OUTDATED_NOTE
+from stack.engine_api.host_paths import DIRECTORY_LABEL
+from stack.engine_api.volume_markers import OUTDATED_FILES, OUTDATED_NOTE
 from tools.lab.cluster import MANAGER, Cluster, lean, wait_for
 from tools.lab.host import ROOT
 from tools.workloads.deploying_machines import Machine, laptop, manager

@@ -9,11 +9,11 @@ from cluster.features.backups.node.directories import BackupDirectories
 from cluster.features.backups.restore_steps import MeasureRestored, MeasureRoom, VolumeRoom
 from cluster.features.volumes.node import files
 from cluster.features.volumes.node.files import disk_usage, in_thread
-from cluster.features.volumes.node.local_volumes import STAGED_PREFIX
-from cluster.features.volumes.node.mirror import MIRROR_PREFIX, can_clone
+from cluster.features.volumes.node.mirror import can_clone
 from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.system import libc
 from cluster.system.durable_files import closing_descriptor
+from stack.engine_api.volume_markers import MIRROR_PREFIX, STAGED_PREFIX
 
 _PLAIN_FILE_SYSTEMS: Final = frozenset({0xEF53, 0x58465342, 0x01021994})
 """The numbers of ext4, XFS and tmpfs in statfs(2). Others may compress what they store."""

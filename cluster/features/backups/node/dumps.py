@@ -24,10 +24,11 @@ from cluster.locality.policies import policies_of
 from cluster.model.tasks.hooks import HookResult
 from cluster.model.tasks.task import Task
 from cluster.model.tasks.volume_mounts import mounts_of, volumes_of
-from cluster.model.volumes.volume import DUMP_FILE, PENDING_DUMP
+from cluster.model.volumes.volume import DUMP_FILE
 from stack.engine_api.anonymous_volumes import TARGET_LABEL, anonymous_name
 from stack.engine_api.extensions import Hook
 from stack.engine_api.host_paths import normal_path
+from stack.engine_api.volume_markers import PENDING_DUMP
 
 _SERVICE: Final = "service"  # the file beside a dump that names the service to restore it
 _BEGUN: Final = "begun"  # the file beside a dump that shows that a restore has begun

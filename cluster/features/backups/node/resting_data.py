@@ -14,11 +14,12 @@ from cluster.features.backups.restore_steps import LendResting
 from cluster.features.volumes.node.confinement import check_mounts
 from cluster.features.volumes.node.files import in_thread
 from cluster.features.volumes.node.handlers import Received, clean_up, stay
-from cluster.features.volumes.node.mirror import MIRROR_PREFIX, Mirror
+from cluster.features.volumes.node.mirror import Mirror
 from cluster.features.volumes.node.pending_dumps import check_restored
 from cluster.features.volumes.node.programs import Send
 from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.model.volumes.volume import FrozenVolume
+from stack.engine_api.volume_markers import MIRROR_PREFIX
 
 
 class RestingData(Mirror):

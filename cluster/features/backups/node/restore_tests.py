@@ -51,10 +51,11 @@ from cluster.model.tasks.task import Task
 from cluster.model.tasks.volume_mounts import mounts_of
 from cluster.model.units import Timestamp
 from cluster.model.volumes.offsite import OffsiteSnapshot
-from cluster.model.volumes.volume import DUMP_FILE, PENDING_DUMP, VolumeBackup
+from cluster.model.volumes.volume import DUMP_FILE, VolumeBackup
 from cluster.runtime.task_group import run_beside
 from stack.engine_api.anonymous_volumes import KEEPS_LABEL, THROWAWAY_LABEL
 from stack.engine_api.extensions import ContainerExtensions
+from stack.engine_api.volume_markers import PENDING_DUMP
 
 STEADY_S: Final = 10.0
 """A container without a health check must not fail for so long."""

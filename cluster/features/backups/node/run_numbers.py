@@ -6,17 +6,15 @@ block, and `top` is the volume's directory.
 """
 
 from pathlib import Path
-from typing import Final
 
 from cluster.system.durable_files import replace_file
-
-_FILE: Final = ".last-backup-run"  # with ".stackyard-", the volume would count as being transferred
+from stack.engine_api.volume_markers import LAST_RUN
 
 
 def last_run(top: Path) -> int:
     """Return the number, 0 if there is none."""
     try:
-        return int(top.with_name(_FILE).read_text())
+        return int(top.with_name(LAST_RUN).read_text())
     except FileNotFoundError, ValueError:
         return 0
 
@@ -24,4 +22,4 @@ def last_run(top: Path) -> int:
 def note_run(top: Path, number: int) -> None:
     """Raise the number. It is on the disk afterwards, so a power failure does not lower it."""
     if number > last_run(top):
-        replace_file(top.with_name(_FILE), [str(number).encode()])
+        replace_file(top.with_name(LAST_RUN), [str(number).encode()])

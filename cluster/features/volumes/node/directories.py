@@ -25,18 +25,12 @@ from cluster.executor.fills import volume_files
 from cluster.features.volumes import steps
 from cluster.features.volumes.node.files import in_thread
 from cluster.features.volumes.node.handlers import Action, plain
-from cluster.features.volumes.node.local_volumes import STAGED_PREFIX
 from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.model.stack import stack_of
-from cluster.model.volumes.volume import DUMP_FILE, PENDING_DUMP, is_own
+from cluster.model.volumes.volume import DUMP_FILE, is_own
 from cluster.model.volumes.volume_recovery import ASIDE_LABEL
-from stack.engine_api.host_paths import (
-    DIRECTORY_LABEL,
-    OUTDATED_FILES,
-    is_within,
-    may_hold_data,
-    overlap,
-)
+from stack.engine_api.host_paths import DIRECTORY_LABEL, is_within, may_hold_data, overlap
+from stack.engine_api.volume_markers import OUTDATED_FILES, PENDING_DUMP, STAGED_PREFIX
 
 _REPLACED: Final = f"{STAGED_PREFIX}directory"
 """A temporary name beside the data. Its prefix has leftovers removed like those of a transfer."""

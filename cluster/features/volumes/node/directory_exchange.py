@@ -36,10 +36,10 @@ from cluster.executor.fills.record_places import forget_deliveries
 from cluster.features.volumes.node.child_process import KILLED_FIRST, killed_error
 from cluster.features.volumes.node.confinement import check_mounts, closed_directory
 from cluster.features.volumes.node.files import disk_usage, room_at
+from stack.engine_api.volume_markers import HOLDER_SUFFIX
 
 NEW: Final = "_data"
 FORMER: Final = "former"
-HOLDER_SUFFIX: Final = ".holder"
 
 _BEGUN: Final = "begun"
 _SHOWN_ERROR_BYTES: Final = 300  # cp may print a line for each file

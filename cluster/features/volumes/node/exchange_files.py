@@ -16,7 +16,7 @@
 import contextlib
 import os
 from pathlib import Path
-from typing import Final, Literal
+from typing import Literal
 
 import msgspec
 
@@ -27,11 +27,9 @@ from cluster.engine.directory_trees import copy_access, exchange, remove_tree, w
 from cluster.errors import ClusterError
 from cluster.features.volumes.node import directory_exchange
 from cluster.model.spec_struct import Labels
-from cluster.model.volumes.volume import PENDING_DUMP
 from cluster.runtime.log import log
 from cluster.system.durable_files import replace_file
-
-READY_PREFIX: Final = ".stackyard-ready-"
+from stack.engine_api.volume_markers import NOTE_SUFFIX, PENDING_DUMP, READY_PREFIX
 
 
 class ExchangePlan(msgspec.Struct, frozen=True, kw_only=True):
@@ -151,7 +149,7 @@ class ReadyDirectory:
 
 def staged_note_order(staged: Path) -> Path:
     """Return the file which says that the exchange of `staged` outdates a directory of the host."""
-    return staged.with_name(f"{staged.name}.note")
+    return staged.with_name(staged.name + NOTE_SUFFIX)
 
 
 def _rename_if_there(source: Path, target: Path) -> None:

@@ -25,7 +25,7 @@ from cluster.features.volumes.node.handlers import plain
 from cluster.features.volumes.node.pending_dumps import staged_dump
 from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.model.spec_struct import Labels
-from cluster.model.volumes.volume import PENDING_DUMP
+from stack.engine_api.volume_markers import PENDING_DUMP
 
 
 class Exchanges:

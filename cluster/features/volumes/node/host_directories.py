@@ -25,7 +25,7 @@ from cluster.features.volumes.node.exchange_files import staged_note_order
 from cluster.features.volumes.node.files import in_thread
 from cluster.features.volumes.node.handlers import plain
 from cluster.features.volumes.node.steps import VolumeSteps
-from stack.engine_api.host_paths import OUTDATED_NOTE
+from stack.engine_api.volume_markers import OUTDATED_NOTE
 
 
 class HostDirectories:

@@ -15,18 +15,17 @@ from cluster.engine.engine import Engine
 from cluster.engine.volume_directory import data_directory, data_of_aside
 from cluster.errors import FailedPrecondition, NotFound
 from cluster.features.volumes import steps
-from cluster.features.volumes.node.directory_exchange import HOLDER_SUFFIX, remove_holder
+from cluster.features.volumes.node.directory_exchange import remove_holder
 from cluster.features.volumes.node.files import (
     in_thread,
 )
 from cluster.model.volumes.volume import is_own
+from stack.engine_api.volume_markers import HOLDER_SUFFIX
+from stack.engine_api.volume_markers import STAGED_PREFIX as STAGED_PREFIX  # noqa: PLC0414
 from stack.engine_api.well_known import TASK_ID_LABEL
 
 RETRY_S: Final = 1.0
 REMOVAL_TRIES: Final = 10
-
-STAGED_PREFIX: Final = ".stackyard-received-"
-"""Begins the name of a directory beside a volume's data; the ID of the transfer follows."""
 
 
 class LocalVolumes:

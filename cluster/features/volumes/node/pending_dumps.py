@@ -7,12 +7,13 @@ from pathlib import Path
 
 from cluster.engine.directory_trees import remove_tree
 from cluster.errors import FailedPrecondition
-from cluster.model.volumes.volume import DUMP_FILE, PENDING_DUMP
+from cluster.model.volumes.volume import DUMP_FILE
+from stack.engine_api.volume_markers import DUMP_SUFFIX, PENDING_DUMP
 
 
 def staged_dump(staged: Path) -> Path:
     """Return where a received dump is kept while the directory `staged` is not in use yet."""
-    return staged.with_name(f"{staged.name}.dump")
+    return staged.with_name(staged.name + DUMP_SUFFIX)
 
 
 def place_dump(staged: Path) -> None:

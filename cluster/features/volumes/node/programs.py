@@ -27,8 +27,8 @@ from cluster.features.volumes.node.confinement import DIRECTORY, check_mounts, c
 from cluster.features.volumes.node.files import in_thread, remove_devices
 from cluster.runtime.task_group import run_beside
 from cluster.system import libc
-from stack.engine_api.host_paths import RECORD_FILE
 from stack.engine_api.volume_archive import ArchiveReader, ArchiveWriter, DamagedArchive
+from stack.engine_api.volume_markers import RECORD_FILE
 
 Send = Callable[[bytes], Awaitable[None]]
 

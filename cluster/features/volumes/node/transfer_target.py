@@ -19,7 +19,6 @@ from cluster.features.volumes import steps
 from cluster.features.volumes.node.confinement import closed_directory
 from cluster.features.volumes.node.container_pauses import ContainerPauses
 from cluster.features.volumes.node.directory_exchange import remove_holder, staged_holder
-from cluster.features.volumes.node.exchange_files import READY_PREFIX
 from cluster.features.volumes.node.files import (
     in_thread,
 )
@@ -32,12 +31,7 @@ from cluster.features.volumes.node.handlers import (
     syncing,
     watch_room,
 )
-from cluster.features.volumes.node.local_volumes import (
-    STAGED_PREFIX,
-    LocalVolumes,
-    beside,
-    remove_left,
-)
+from cluster.features.volumes.node.local_volumes import LocalVolumes, beside, remove_left
 from cluster.features.volumes.node.mirror import apply_patches
 from cluster.features.volumes.node.pending_dumps import place_dump
 from cluster.features.volumes.node.programs import Send, take, unpack
@@ -47,6 +41,7 @@ from cluster.runtime.task_group import run_beside
 from cluster.system.durable_files import closing_descriptor
 from cluster.system.heap import heap
 from stack.engine_api.host_paths import DIRECTORY_LABEL
+from stack.engine_api.volume_markers import READY_PREFIX, STAGED_PREFIX
 
 
 class TransferTarget:

@@ -15,8 +15,9 @@ from pathlib import Path
 from typing import Final
 
 from stack.engine.connection import Connection
-from stack.engine_api.host_paths import RECORD_FILE, is_within
+from stack.engine_api.host_paths import is_within
 from stack.engine_api.sqlite_files import INDEX_SUFFIX, LOG_SUFFIXES
+from stack.engine_api.volume_markers import RECORD_FILE
 from stack.errors import StackError
 from stack.features.migrate.anonymous_data import directory_of
 from stack.features.migrate.departure.plan import StackPlan

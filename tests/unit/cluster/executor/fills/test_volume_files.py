@@ -25,9 +25,9 @@ from cluster.executor.fills.fill_record import (
 )
 from cluster.executor.fills.fill_rules import Delivery
 from cluster.executor.fills.path_volume import PathVolume, Supply, Use
-from cluster.executor.fills.record_places import ATTRIBUTE
 from cluster.executor.fills.volume_files import content_of
 from stack.engine_api.project_files import Archive, Entry, Stored
+from stack.engine_api.volume_markers import RECORD_ATTRIBUTE
 from tests.unit.cluster.executor.path_volumes import (
     a_volume,
     access,
@@ -177,7 +177,7 @@ def test_a_record_that_is_damaged_or_names_other_places_counts_as_none(top: Path
     (beside := top.with_name("beside")).write_text("1")
     wrong = encoded(Record(files={"../beside": delivered(Entry("", "", "file", b"1"))}))
     for data in (wrong, b"text", zlib.compress(b"\xc1")):
-        os.setxattr(top, ATTRIBUTE, data)
+        os.setxattr(top, RECORD_ATTRIBUTE, data)
         assert not deliver(top, {"a": "1"}).withheld
     assert beside.exists()
 
@@ -207,7 +207,7 @@ def test_files_of_a_first_fill_in_format_1_stay_when_they_leave_the_project(
     top: Path, record: bytes, seen: str
 ) -> None:
     write(top, {"a": "1", "d/seed": "1"})
-    os.setxattr(top, ATTRIBUTE, record)
+    os.setxattr(top, RECORD_ATTRIBUTE, record)
     assert content_of(top) == seen
     assert not deliver(top, {"a": "older task"}, 1).changes
     assert not deliver(top, {"a": "2"}, 9).withheld
@@ -216,6 +216,6 @@ def test_files_of_a_first_fill_in_format_1_stay_when_they_leave_the_project(
 
 def test_a_restart_leaves_a_record_of_format_1_as_it_is(top: Path) -> None:
     write(top, {"a": "1", "d/seed": "1"})
-    os.setxattr(top, ATTRIBUTE, FIRST_FILL)
+    os.setxattr(top, RECORD_ATTRIBUTE, FIRST_FILL)
     assert not deliver(top, {"a": "1", "d/seed": "1"}, 5, Use()).changed
-    assert os.getxattr(top, ATTRIBUTE) == FIRST_FILL
+    assert os.getxattr(top, RECORD_ATTRIBUTE) == FIRST_FILL

@@ -20,11 +20,12 @@ from cluster.features.backups.steps import DiscardUnwritten, RestoreBackup
 from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.model.services.container import VolumeOptions
 from cluster.model.tasks.task import OneOff
-from cluster.model.volumes.volume import PENDING_DUMP, VolumeBackup
+from cluster.model.volumes.volume import VolumeBackup
 from cluster.model.volumes.volume_recovery import ASIDE_LABEL
 from stack.engine_api.anonymous_volumes import anonymous_labels, anonymous_name
 from stack.engine_api.backup_policy import BackupPolicy
 from stack.engine_api.host_paths import PATH_LABEL
+from stack.engine_api.volume_markers import PENDING_DUMP
 from stack.engine_api.well_known import NAMESPACE_LABEL, TASK_ID_LABEL
 from tests.support.root_mark import needs_root
 from tests.support.storage_cases import mounting, volume

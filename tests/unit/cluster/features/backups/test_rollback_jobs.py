@@ -37,7 +37,7 @@ from cluster.model.volumes.backup_pin import BackupPin, DataRollback
 from cluster.model.volumes.room import MIN_RESERVE_BYTES
 from cluster.store.backup_pins import data_rollback_of, pins_in
 from cluster.store.transaction import Transaction
-from stack.engine_api.host_paths import RECORD_FILE
+from stack.engine_api.volume_markers import RECORD_FILE
 from tests.support.root_mark import needs_root
 from tests.support.volume_trees import MIB
 from tests.unit.cluster.executor.path_volumes import deliver

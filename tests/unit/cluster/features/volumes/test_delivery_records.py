@@ -12,12 +12,12 @@ from pathlib import Path
 import pytest
 
 from cluster.engine.aside_volumes import set_aside
-from cluster.engine.delivery_records import ID_ATTRIBUTE, put_record_inside, record_beside
+from cluster.engine.delivery_records import put_record_inside, record_beside
 from cluster.engine.directory_trees import exchange
 from cluster.executor.fills.volume_files import content_of, locked_volume
 from cluster.features.volumes.node.files import empty_directory
 from cluster.features.volumes.node.mirror import Mirror
-from stack.engine_api.host_paths import RECORD_FILE
+from stack.engine_api.volume_markers import RECORD_FILE, RECORD_ID_ATTRIBUTE
 from tests.support.root_mark import needs_root
 from tests.unit.cluster.executor.path_volumes import a_volume, content, deliver, write
 from tests.unit.cluster.features.volumes.deaths import Death
@@ -101,7 +101,7 @@ def test_a_mirror_follows_the_record_and_that_of_an_emptied_volume_is_empty(top:
 def test_an_id_that_a_container_has_changed_leads_to_no_other_file(top: Path) -> None:
     top.with_name(".stackyard-record-").mkdir()
     top.with_name("other").write_text("private")
-    os.setxattr(top, ID_ATTRIBUTE, b"/../other")
+    os.setxattr(top, RECORD_ID_ATTRIBUTE, b"/../other")
     put_record_inside(top)
     assert (record_beside(top), names(top)) == (None, {"d"})
 

@@ -15,7 +15,7 @@ from cluster.errors import FailedPrecondition
 from cluster.features.backups.steps import SetAside
 from cluster.features.volumes import steps
 from cluster.features.volumes.node.pending_dumps import staged_dump
-from cluster.model.volumes.volume import PENDING_DUMP
+from stack.engine_api.volume_markers import PENDING_DUMP
 from tests.support.root_mark import needs_root
 from tests.unit.cluster.features.volumes.deaths import dying_at
 from tests.unit.cluster.features.volumes.volume_nodes import FakeNode

@@ -31,10 +31,11 @@ from cluster.features.volumes.node.directories import Directories
 from cluster.features.volumes.node.host_directories import HostDirectories
 from cluster.features.volumes.node.pending_dumps import staged_dump
 from cluster.features.volumes.node.steps import VolumeSteps
-from cluster.model.volumes.volume import PENDING_DUMP, NodeVolume, VolumeHome
+from cluster.model.volumes.volume import NodeVolume, VolumeHome
 from cluster.runtime.clock import SystemClock
-from stack.engine_api.host_paths import OUTDATED_FILES, OUTDATED_NOTE, PATH_LABEL
+from stack.engine_api.host_paths import PATH_LABEL
 from stack.engine_api.path_records import PathRecord
+from stack.engine_api.volume_markers import OUTDATED_FILES, OUTDATED_NOTE, PENDING_DUMP
 from tests.support.root_mark import needs_root
 from tests.unit.cluster.features.volumes.deaths import dying_at
 from tests.unit.cluster.features.volumes.transfer_lab import Lab, running

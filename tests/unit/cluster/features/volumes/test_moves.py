@@ -16,7 +16,6 @@ from cluster.engine.directory_trees import exchange
 from cluster.errors import FailedPrecondition, NotFound, Unavailable
 from cluster.features.volumes.leader import pipes
 from cluster.features.volumes.node.handlers import streaming
-from cluster.features.volumes.node.local_volumes import STAGED_PREFIX
 from cluster.features.volumes.steps import Freeze, Measure, Push, PutInPlace
 from cluster.locality.homes import homes_of
 from cluster.model.ids import NodeId, TaskId
@@ -26,6 +25,7 @@ from cluster.model.services.container import ContainerSpec, Mount
 from cluster.model.services.resources import ResourceRequirements, Resources
 from cluster.model.services.service import RestartPolicy
 from cluster.model.volumes.volume import LINK_PORT, NodeVolume, VolumeHome
+from stack.engine_api.volume_markers import STAGED_PREFIX
 from tests.support.root_mark import needs_root
 from tests.support.volume_trees import digest, fill
 from tests.unit.cluster.features.volumes.transfer_lab import Lab, is_left, lab

@@ -19,9 +19,10 @@ from cluster.features.volumes.path_table import table_of
 from cluster.features.volumes.steps import TAKES_OVER
 from cluster.features.volumes.take_overs import TakeOver
 from cluster.locality.homes import homes_of, left_volumes
-from cluster.model.volumes.volume import DUMP_FILE, PENDING_DUMP, PathHome
+from cluster.model.volumes.volume import DUMP_FILE, PathHome
 from stack.engine_api.host_paths import DIRECTORY_LABEL
 from stack.engine_api.path_records import PathRecord
+from stack.engine_api.volume_markers import PENDING_DUMP
 from tests.compat.memory_node import MANAGER_ID
 from tests.support.root_mark import needs_root
 from tests.unit.cluster.api.api_client import Client

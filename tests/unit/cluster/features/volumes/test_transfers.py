@@ -16,7 +16,6 @@ from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition, Unavailable
 from cluster.features.volumes.leader import transfers
-from cluster.features.volumes.node.local_volumes import STAGED_PREFIX
 from cluster.features.volumes.steps import Digest, Freeze
 from cluster.model.ids import NodeId
 from cluster.model.messages.node_step import NodeStep
@@ -24,6 +23,7 @@ from cluster.model.volumes.volume import (
     SaveOptions,
     VolumeHold,
 )
+from stack.engine_api.volume_markers import STAGED_PREFIX
 from tests.support.root_mark import needs_root
 from tests.support.volume_trees import MIB, digest
 from tests.unit.cluster.features.volumes.transfer_lab import Lab, is_left, lab, running
