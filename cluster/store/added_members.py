@@ -44,6 +44,7 @@ PASSED_OVER: Final = frozenset(
         "VolumeHome.has_vanished",  # without it, tasks still wait while the volume is missing
         "VolumeHome.old_copies",  # they stay, as data that was set aside
         "VolumeHome.move_error",  # the next attempt stores it again
+        "Service.has_default_backups",  # the doctor warns, and the next deployment sets it again
         "StackRevision.inputs",  # the stack's next deployment sends them again
     }
 )

@@ -103,7 +103,7 @@ def keys_of_labels(labels: Mapping[str, str], defaults: BackupPolicy) -> dict[st
 
 def keys_of_policy(policy: BackupPolicy, defaults: BackupPolicy) -> dict[str, Any]:
     """Return the keys in which a policy differs from the `defaults`."""
-    keys = {}
+    keys: dict[str, Any] = {"backups": 0} if policy.is_off and not defaults.is_off else {}
     for key, member in POLICY_KEYS.items():
         value = getattr(policy, member)
         if value == getattr(defaults, member) or not (
@@ -122,6 +122,7 @@ def _backup_policy(reader: Reader, defaults: BackupPolicy) -> BackupPolicy:
     """Read the keys for backups, and refuse those that would have no effect."""
     given = {POLICY_KEYS[key]: key for key in reader.node.entries if key in POLICY_KEYS}
     policy = BackupPolicy(**{member: _value(reader, key) for member, key in given.items()})
+    policy = msgspec.structs.replace(policy, is_off="backups" in given and not policy.backups)
     only_turns_offsite_off = "offsite" in given and policy in (
         BackupPolicy(),
         BackupPolicy(offsite=False),
@@ -129,7 +130,9 @@ def _backup_policy(reader: Reader, defaults: BackupPolicy) -> BackupPolicy:
     is_off_on_purpose = "backups" in given or only_turns_offsite_off
     if given and not with_defaults(policy, given, defaults).is_wanted and not is_off_on_purpose:
         first = next(key for member, key in given.items() if member != "offsite")
-        raise reader.fail(first, "has no effect without backups: add backups: 1, or offsite: true")
+        raise reader.fail(
+            first, "does not change the default backups: add backups: 1, or offsite: true"
+        )
     return policy
 
 

@@ -171,8 +171,7 @@ def named_services(wanted: StackSpec, *, prune: bool) -> Json:
     names = [spec["Name"] for spec in wanted.services]
     if wanted.keeps_disabled or not prune:
         names += wanted.disabled
-    members: Json = {"Named": names, "Prune": prune, "NoBackups": list(wanted.no_backups)}
-    members["NoFailover"] = list(wanted.no_failover)
+    members: Json = {"Named": names, "Prune": prune, "NoFailover": list(wanted.no_failover)}
     members["ProfileImages"] = list(wanted.profile_images)
     if wanted.preview_lifetime_s:
         members["Preview"] = preview_request(

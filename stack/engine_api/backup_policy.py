@@ -20,11 +20,11 @@ BEFORE_DEPLOY_LABEL: Final = "com.stackyard.before-deploy"
 DEFAULTS_LABEL: Final = "com.stackyard.volume-defaults"
 """On a service: the whole policy of its stack, for anonymous volumes, which no spec names."""
 
-OFFSITE_DECLINED: Final = '{"elsewhere":false}'
-"""The label of a volume that gets no backups at all, and says ``offsite: false``."""
+_ONLY_DECLINING: Final = ('{"copies":0}', '{"elsewhere":false}', '{"copies":0,"elsewhere":false}')
+"""The labels of a volume that asks for no backups, and declines those of the managers' default."""
 
 ALL_VOLUMES: Final = "*"
-"""Among the ``NoBackups`` or ``NoFailover`` of a deployment: the stack's block says so."""
+"""Among the ``NoFailover`` of a deployment: the stack's block says so."""
 
 POLICY_LABELS: Final = frozenset({BACKUPS_LABEL, KEEP_LABEL, BEFORE_DEPLOY_LABEL})
 
@@ -85,6 +85,7 @@ class BackupPolicy(
     verify: bool = True  # a restore test starts the service; else it only checks the files
     verify_at: str = "0 3 * * *"  # a schedule
     before_deploy: bool = False  # a deployment that may change the data begins with a backup
+    is_off: bool = False  # it says ``backups: 0``; see `text`
 
     @property
     def is_wanted(self) -> bool:
@@ -113,12 +114,19 @@ class BackupPolicy(
         if bool(self.dump) != bool(self.restore):
             yield "dump", "one command writes the dump, another reads it: give dump and restore"
 
+    def text(self) -> str:
+        """Return the policy as JSON, in which a ``backups: 0`` differs from no such key."""
+        members = msgspec.to_builtins(msgspec.structs.replace(self, is_off=False))
+        declined = {FORMER_KEYS["backups"]: 0} if self.is_off else {}
+        return msgspec.json.encode(declined | members).decode()
+
     def labels(self) -> dict[str, str]:
         """Return the labels of a mount with this policy."""
         if not self.is_wanted:
-            return {BACKUPS_LABEL: OFFSITE_DECLINED} if self.offsite is False else {}
+            declining = BackupPolicy(is_off=self.is_off, offsite=self.offsite)
+            return {} if declining == BackupPolicy() else {BACKUPS_LABEL: declining.text()}
         rest = msgspec.structs.replace(self, keep_days=DEFAULT_KEEP_DAYS, before_deploy=False)
-        labels = {BACKUPS_LABEL: msgspec.json.encode(rest).decode()}
+        labels = {BACKUPS_LABEL: rest.text()}
         if self.before_deploy:
             labels[BEFORE_DEPLOY_LABEL] = "true"
         if self.keep_days != DEFAULT_KEEP_DAYS:
@@ -134,7 +142,7 @@ def policy_in(labels: Mapping[str, str] | None) -> BackupPolicy:
     """
     labels = labels or {}
     text = labels.get(BACKUPS_LABEL, "{}")
-    policy = msgspec.json.decode(text, type=BackupPolicy)
+    policy = _decoded(text)
     for key, label in (("keep_days", KEEP_LABEL), ("before_deploy", BEFORE_DEPLOY_LABEL)):
         if key in msgspec.json.decode(text):
             raise msgspec.ValidationError(f"{key} belongs in the label {label}")
@@ -150,7 +158,8 @@ def policy_in(labels: Mapping[str, str] | None) -> BackupPolicy:
 
 def asks_for_backups(labels: Mapping[str, str] | None) -> bool:
     """Whether the labels of a mount have a policy, valid or not, that does more than decline."""
-    return (labels or {}).get(BACKUPS_LABEL, OFFSITE_DECLINED) != OFFSITE_DECLINED
+    text = (labels or {}).get(BACKUPS_LABEL)
+    return text is not None and text not in _ONLY_DECLINING
 
 
 def defaults_in(service_labels: Mapping[str, str] | None) -> BackupPolicy:
@@ -158,7 +167,7 @@ def defaults_in(service_labels: Mapping[str, str] | None) -> BackupPolicy:
     if not service_labels or DEFAULTS_LABEL not in service_labels:
         return BackupPolicy()
     try:
-        policy = msgspec.json.decode(service_labels[DEFAULTS_LABEL], type=BackupPolicy)
+        policy = _decoded(service_labels[DEFAULTS_LABEL])
     except msgspec.DecodeError:
         return BackupPolicy()
     return BackupPolicy() if policy.dump or any(policy.problems()) else policy
@@ -172,7 +181,9 @@ def with_defaults(
         defaults = msgspec.structs.replace(
             defaults, failover_after_s=0, before_deploy=False, keep_days=DEFAULT_KEEP_DAYS
         )
-    return msgspec.structs.replace(defaults, **{name: getattr(own, name) for name in given})
+    members = {name: getattr(own, name) for name in given}
+    is_off = own.is_off if "backups" in given else defaults.is_off
+    return msgspec.structs.replace(defaults, is_off=is_off, **members)
 
 
 def without_policy(labels: Mapping[str, str] | None) -> dict[str, str]:
@@ -192,3 +203,10 @@ def data_rollback_command(stack: str, revision: int) -> str:
     """Return the command that brings a revision back with its data; 0 names no revision."""
     number = f" {revision}" if revision else ""
     return f"stack rollback {stack}{number} --with-data"
+
+
+def _decoded(text: str) -> BackupPolicy:
+    """Return the policy whose `text` this is; raises `msgspec.DecodeError` if it is none."""
+    policy = msgspec.json.decode(text, type=BackupPolicy)
+    is_off = msgspec.json.decode(text).get(FORMER_KEYS["backups"]) == 0
+    return msgspec.structs.replace(policy, is_off=is_off)

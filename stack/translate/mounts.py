@@ -1,7 +1,5 @@
 """Translates the mounts of a service, with the options of their volumes."""
 
-import msgspec
-
 from stack.compose.types import Compose, Mount, Service, Volume
 from stack.engine.payloads import Json
 from stack.engine_api.backup_policy import BACKUPS_LABEL
@@ -95,7 +93,7 @@ def _volume_options(compose: Compose, service: Service, mount: Mount, volume: Vo
     options = filled({"NoCopy": mount.nocopy, "Subpath": mount.subpath})
     own = policy_for(compose, service, volume).labels() | filled({VOLUME_LABEL: volume.role})
     if compose.is_preview and volume.policy.restore:  # to read a dump of another stack
-        own[BACKUPS_LABEL] = msgspec.json.encode(volume.policy).decode()
+        own[BACKUPS_LABEL] = volume.policy.text()
     if volume.external:
         return options | filled({"Labels": own})
     options["Labels"] = labelled(compose.name, {**volume.labels, **mount.labels, **own})

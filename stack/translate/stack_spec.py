@@ -17,7 +17,7 @@ from stack.translate.object_names import full_name, is_predefined, scoped
 from stack.translate.preparation import prepared
 from stack.translate.secrets_configs import object_request
 from stack.translate.service import service_spec
-from stack.translate.volume_policies import declining
+from stack.translate.volume_policies import without_failover
 
 
 class FirstFill(msgspec.Struct, frozen=True, kw_only=True):
@@ -75,8 +75,7 @@ class StackSpec(msgspec.Struct, frozen=True):
     disabled: tuple[str, ...] = ()  # full names of the services whose profiles are not enabled
     profile_images: tuple[str, ...] = ()  # as in `Compose`, as far as the managers take them
     pre_deploy: tuple[str, ...] = ()  # full names of the jobs that run before the other services
-    no_backups: tuple[str, ...] = ()  # the volumes for which the files say ``backups: 0``
-    no_failover: tuple[str, ...] = ()  # those for which they say ``failover_after: never``
+    no_failover: tuple[str, ...] = ()  # the volumes whose files say ``failover_after: never``
     keeps_disabled: bool = False  # a prune leaves those services, and what they use
     keeps_existing: bool = False  # services that exist are only started and scaled
     recreated: frozenset[str] = frozenset()  # services that get new tasks even without a change
@@ -125,8 +124,7 @@ def stack_spec(compose: Compose, tree: Tree | None = None) -> StackSpec:
         pre_deploy=tuple(
             scoped(compose.name, one.name) for one in compose.services if one.pre_deploy
         ),
-        no_backups=declining(compose, "backups"),
-        no_failover=declining(compose, "failover_after_s"),
+        no_failover=without_failover(compose),
         preview_lifetime_s=compose.preview_lifetime_s,
         tree=tree,
     )

@@ -6,7 +6,7 @@ for backups keeps them, so that `cluster.rules` refuses it.
 
 from collections.abc import Iterator
 
-import msgspec
+from msgspec.structs import replace
 
 from stack.compose.types import Compose, Service, Volume
 from stack.engine_api.backup_policy import ALL_VOLUMES, DEFAULTS_LABEL, BackupPolicy, with_defaults
@@ -16,11 +16,14 @@ from stack.translate.object_names import full_name
 
 def policy_for(compose: Compose, service: Service, volume: Volume) -> BackupPolicy:
     """Return the policy of a volume, as a service mounts it."""
-    if compose.volume_defaults == BackupPolicy():
-        return volume.policy
-    if not volume.policy.is_wanted and (_is_disposable(volume) or _obstacle(service, volume)):
-        return volume.policy
-    return with_defaults(volume.policy, volume.policy_members, compose.volume_defaults)
+    own = volume.policy
+    defaults = compose.volume_defaults
+    if not own.is_wanted and (_is_disposable(volume) or _obstacle(service, volume)):
+        return replace(own, is_off=False)  # it gets no default either, so it needs no label
+    if not own.is_wanted and volume.external:  # the managers' default covers it, unless declined
+        offsite = False if False in (own.offsite, defaults.offsite) else None
+        return BackupPolicy(is_off=own.is_off or defaults.is_off, offsite=offsite)
+    return with_defaults(own, volume.policy_members, defaults)
 
 
 def defaults_label(compose: Compose, service: Service) -> dict[str, str]:
@@ -28,17 +31,18 @@ def defaults_label(compose: Compose, service: Service) -> dict[str, str]:
     defaults = compose.volume_defaults
     if defaults == BackupPolicy() or service.deploy.mode != "replicated" or service.schedule:
         return {}
-    return {DEFAULTS_LABEL: msgspec.json.encode(defaults).decode()}
+    return {DEFAULTS_LABEL: defaults.text()}
 
 
-def declining(compose: Compose, member: str) -> tuple[str, ...]:
-    """Return the volumes whose files turn a member of the policy off, which no label shows."""
-    if member in compose.default_members and not getattr(compose.volume_defaults, member):
+def without_failover(compose: Compose) -> tuple[str, ...]:
+    """Return the volumes whose files say ``failover_after: never``, which no label shows."""
+    member = "failover_after_s"
+    if member in compose.default_members and not compose.volume_defaults.failover_after_s:
         return (ALL_VOLUMES,)
     return tuple(
         full_name(compose.name, volume)
         for volume in compose.volumes.values()
-        if member in volume.policy_members and not getattr(volume.policy, member)
+        if member in volume.policy_members and not volume.policy.failover_after_s
     )
 
 
@@ -68,8 +72,6 @@ def _obstacle(service: Service, volume: Volume) -> str:
     deploy = service.deploy
     is_of_slot = ".Task.Slot" in volume.name
     is_job = deploy.mode.endswith("-job") or bool(service.schedule)
-    if volume.external:
-        return "it is external: give it `backups` of its own"
     if volume.driver not in ("", "local") or (volume.driver_opts or {}).get("device"):
         return "it has a driver or device: back up the underlying storage"
     if ".Node." in volume.name or ".Task.ID" in volume.name or (is_of_slot and is_job):

@@ -10,7 +10,6 @@ from cluster.api.payloads.secrets_configs import file_spec_of
 from cluster.api.payloads.services import decode_login, service_spec_of
 from cluster.commands.deployments.previews import WantedPreview
 from cluster.commands.deployments.stacks import Deployment, WantedService, Watch
-from cluster.commands.guard.service_change import Declined
 from cluster.engine.api_version import ApiVersion
 from cluster.errors import InvalidArgument
 from cluster.model.services.secrets_configs import ConfigSpec, SecretSpec
@@ -39,7 +38,6 @@ class _Deployment(SpecStruct, frozen=True, kw_only=True, gc=False):
     outgoing: tuple[str, ...] = ()
     named: tuple[str, ...] | None = None
     prune: bool = False
-    no_backups: frozenset[str] | None = None
     no_failover: frozenset[str] | None = None
     profile_images: tuple[str, ...] | None = None
     inputs: DeploymentInputs | None = None
@@ -107,7 +105,7 @@ def decode_deployment(body: bytes, version: ApiVersion) -> Deployment:
         outgoing=wanted.outgoing,
         named=wanted.named,
         prunes=wanted.prune,
-        declined=_declined(wanted),
+        no_failover=wanted.no_failover,
         profile_images=_checked_images(wanted.profile_images),
         inputs=wanted.inputs,
         message=wanted.message,
@@ -117,12 +115,6 @@ def decode_deployment(body: bytes, version: ApiVersion) -> Deployment:
         atomic=wanted.atomic,
         preview=wanted.preview,
     )
-
-
-def _declined(wanted: _Deployment) -> Declined:
-    if wanted.no_backups is None:
-        return Declined()
-    return Declined(wanted.no_backups, wanted.no_failover or frozenset())
 
 
 def _checked_images(images: tuple[str, ...] | None) -> tuple[str, ...] | None:

@@ -60,6 +60,7 @@ class Rollouts:
             "Cluster.path_homes",
             "Service.endpoint",
             "Service.follows_storage",
+            "Service.has_default_backups",
             "Service.job_began_at",
             "Service.job_iteration",
             "Service.previous_registry_auth",

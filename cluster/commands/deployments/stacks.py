@@ -20,7 +20,7 @@ from cluster.commands.deployments.previews import (
 from cluster.commands.deployments.unreported_rollbacks import acknowledge_rollbacks
 from cluster.commands.files import FileKind, FileSpec, files_of_kind, kind_of, with_references
 from cluster.commands.guard.guard import note_losses
-from cluster.commands.guard.service_change import Declined, ServiceChange
+from cluster.commands.guard.service_change import ServiceChange
 from cluster.commands.lookup import find_each, find_network, find_service
 from cluster.commands.networks import create_network
 from cluster.commands.secrets_configs import create_file
@@ -90,9 +90,11 @@ class Deployment(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     `named` lists all services in the compose files, also unchanged ones. Other tools may leave it
     out. With `prunes`, a service that is not listed is removed first if another service takes
-    over its storage. With `preview`, a new stack is a preview (`previews`). `declined` has the
-    volumes whose backups or failover the files end (`guard.ended_backups`), and `profile_images`
-    the images of their services with a profile.
+    over its storage. With `preview`, a new stack is a preview (`previews`). `profile_images` are
+    the images of the files' services with a profile.
+
+    `no_failover` has the volumes for which the files say ``failover_after: never``. It is None
+    unless the client tells what the files decline, so that their ``backups: 0`` is in the specs.
     """
 
     networks: tuple[NetworkSpec, ...] = ()
@@ -103,7 +105,7 @@ class Deployment(ObjectStruct, frozen=True, kw_only=True, gc=False):
     outgoing: tuple[str, ...] = ()
     named: tuple[str, ...] | None = None
     prunes: bool = False
-    declined: Declined = Declined()
+    no_failover: frozenset[str] | None = None
     profile_images: tuple[str, ...] | None = None
     inputs: DeploymentInputs | None = None
     message: str = ""
@@ -208,6 +210,8 @@ def deploy_stack(
     for one in wanted.services:  # checked last, as the services may have swapped names
         with attempt("service", one.spec.name):
             tx.admit(one.spec, leaving)
+    if wanted.no_failover is not None:
+        _begin_default_backups(tx, name, wanted.named or ())
     pruned = {one.spec.name for one in unnamed} if wanted.prunes else set()
     change = ServiceChange(
         before,
@@ -216,7 +220,7 @@ def deploy_stack(
         names=tuple(one.spec.name for one in wanted.services),
         unnamed=None if wanted.named is None else unnamed,
         leaving=leaving | pruned,
-        declined=wanted.declined,
+        no_failover=wanted.no_failover,
     )
     warnings += note_losses(tx, change)
     warnings += encryption_warnings(filter(None, map(tx.state.network, made.networks)), tx.state)
@@ -254,6 +258,13 @@ def _end_request(tx: Transaction, name: str, wanted: Deployment) -> None:
         acknowledge_rollbacks(tx, name)
     if wanted.ends_lease:
         release_lease(tx, name, wanted.lease)
+
+
+def _begin_default_backups(tx: Transaction, name: str, named: Collection[str]) -> None:
+    """Give the services in the files the default, also those that have not changed."""
+    for service in tx.state.services.find("stack", name):
+        if service.spec.name in named and not service.has_default_backups:
+            tx.update(replace(service, has_default_backups=True))
 
 
 def _record_as_found(tx: Transaction, name: str, new_id: NewId) -> int:

@@ -8,7 +8,7 @@ needs no backups; `left_data` guards its data.
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from cluster.commands.guard.service_change import Declined, ServiceChange
+from cluster.commands.guard.service_change import ServiceChange
 from cluster.locality.homes import homes_of
 from cluster.locality.storage import Use, uses_of
 from cluster.model.services.service import Service
@@ -47,7 +47,7 @@ def ended_backups(change: ServiceChange) -> Iterator[Loss]:
         is_gone = not change.running_before and name not in homes_of(change.before)
         if not own or is_gone or any(map(_follows_dump, new)):
             continue
-        if ended := list(_unasked(old, new, own, change.declined)):
+        if ended := list(_unasked(old, new, own, change.no_failover)):
             keys = ", ".join(one.key for one in ended)
             text = (
                 f"volume {name} loses its {' and '.join(one.protection for one in ended)}: deploy"
@@ -58,12 +58,15 @@ def ended_backups(change: ServiceChange) -> Iterator[Loss]:
 
 
 def _unasked(
-    old: Sequence[_Mounted], new: Sequence[_Mounted], own: Sequence[_Mounted], declined: Declined
+    old: Sequence[_Mounted],
+    new: Sequence[_Mounted],
+    own: Sequence[_Mounted],
+    no_failover: frozenset[str] | None,
 ) -> Iterator[_Ended]:
     """Yield what the `old` mounts have and the `new` ones lack; `own` are those of the stack."""
-    declines_failover = any(_declines(mounted, declined.failover) for mounted in own)
+    declines_failover = any(_declines(mounted, no_failover) for mounted in own)
     if _is_on_nodes(old) and not _is_on_nodes(new):
-        if any(_declines(mounted, declined.backups) for mounted in own):
+        if any(_turns_off(mounted, is_of_files=no_failover is not None) for mounted in own):
             return  # without another key, that ends all
         yield _Ended("backups on other nodes", "backups: 0")
     elif _fails_over(old) and not _fails_over(new) and not declines_failover:
@@ -102,6 +105,14 @@ def _follows_dump(mounted: _Mounted) -> bool:
         return False
     policies = map(policy_of, mounts_of(mounted.service.spec.task_template))
     return any(policy.is_wanted and policy.dump for policy in policies)
+
+
+def _turns_off(mounted: _Mounted, *, is_of_files: bool) -> bool:
+    """Whether the user has ended the backups of a volume, or of the named ones beside it."""
+    named = mounts_of(mounted.service.spec.task_template) if mounted.use.is_anonymous else ()
+    if mounted.policy.is_off or any(policy_of(mount).is_off for mount in named):
+        return True
+    return not is_of_files and _declines(mounted, None)
 
 
 def _declines(mounted: _Mounted, sources: frozenset[str] | None) -> bool:

@@ -10,13 +10,6 @@ from cluster.model.stack import archived_name
 from cluster.store.state import ClusterState
 
 
-class Declined(NamedTuple):
-    """The sources of the mounts for which the files end something; None if that is not told."""
-
-    backups: frozenset[str] | None = None  # by ``backups: 0``
-    failover: frozenset[str] | None = None  # by ``failover_after: never``
-
-
 class ServiceChange(NamedTuple):
     """A deployment, a rollback, the change of a single service, or the start of a one-off task.
 
@@ -30,7 +23,7 @@ class ServiceChange(NamedTuple):
     names: tuple[str, ...]  # of the services that it creates or updates
     unnamed: Collection[Service] | None = None
     leaving: Collection[str] = ()  # services that are still in `state`, and are pruned next
-    declined: Declined = Declined()
+    no_failover: frozenset[str] | None = None  # see `Deployment`
     is_rollback: bool = False
     one_off: Service | None = None  # the settings of a one-off task, which no stored service has
 

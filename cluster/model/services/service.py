@@ -311,7 +311,7 @@ class Service(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="service", 
     and `cluster.locality.replicas`;
     `anonymous_targets` that transaction and `cluster.locality.anonymous`; `nodes_with_paths` a
     deployment; `host_names` that transaction and `cluster.locality.host_names`; `failing_routes`
-    the reverse proxy.
+    the reverse proxy; `has_default_backups` that transaction and a deployment.
     """
 
     id: ServiceId
@@ -333,6 +333,8 @@ class Service(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="service", 
     nodes_with_paths: tuple[NodeId, ...] = ()  # that had its absolute paths, if not all nodes did
     host_names: Mapping[str, str] = {}  # that replicas have inherited, by `Task.place`
     failing_routes: FailingRoutes | None = None
+    # False while its files may say ``backups: 0``, of which releases before 0.8.0 stored nothing.
+    has_default_backups: bool = False
 
     @property
     def failing_addresses(self) -> tuple[str, ...]:

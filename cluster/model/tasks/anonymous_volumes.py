@@ -106,12 +106,13 @@ def _policy_at(target: str, mounts: Sequence[Mount], defaults: BackupPolicy) -> 
     choices = [policy.offsite for policy in map(policy_of, mounts) if policy.offsite is not None]
     offsite = any(choices) if choices else defaults.offsite
     if any(is_within(normal_path(target), one) for one in dumped):
-        return BackupPolicy(offsite=False)
+        return BackupPolicy(is_off=True, offsite=False)
     if not wanted:
         return replace(defaults, offsite=offsite)
     return replace(
         wanted[0],
         backups=max(one.backups for one in wanted),
+        is_off=all(one.is_off for one in wanted),
         offsite=offsite,
         failover_after_s=max(one.failover_after_s for one in wanted),
         dump=(),

@@ -5,7 +5,8 @@ volume's home names. Loading, recovering or emptying a volume ends a generation,
 not. Backups of former generations are never replaced, and `retention` chooses among the others.
 
 A volume's *home* is the record of the node that has its data. Its *policy* is the backup settings
-of its mount. A *renewable* volume is one that any node can make anew without loss.
+of its mount, or else the `default_policy`. A *renewable* volume is one that any node can make anew
+without loss.
 """
 
 import functools
@@ -21,27 +22,28 @@ from cluster.features.backups.rules.anonymous import (
     anonymous_with,
     unadopted_volumes,
 )
+from cluster.features.backups.rules.default_policy import (
+    Undecided,
+    default_policies,
+    undecided_in,
+    with_data_to_keep,
+)
 from cluster.features.backups.rules.pins import pins_of_backup
 from cluster.locality.homes import homes_of
 from cluster.locality.renewal import is_renewable
-from cluster.locality.storage import Storage, StorageMap, storage_map, uses_of
+from cluster.locality.storage import Storage, StorageMap, may_have_storage, storage_map, uses_of
 from cluster.model.ids import VOLUME_NAME, NodeId
 from cluster.model.nodes.node import Node
-from cluster.model.services.service import Service, ServiceSpec
+from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
 from cluster.model.tasks.task_state import TaskState
-from cluster.model.tasks.volume_mounts import mounts_of
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volumes.mount_policy import policy_of
 from cluster.model.volumes.volume import VolumeBackup, VolumeHome
 from cluster.store.state import ClusterState
 from cluster.store.table import Table
 from stack.engine_api.anonymous_volumes import SERVICE_LABEL, SLOT_LABEL, is_anonymous
-from stack.engine_api.backup_policy import (
-    BACKUPS_LABEL,
-    DEFAULTS_LABEL,
-    BackupPolicy,
-)
+from stack.engine_api.backup_policy import BackupPolicy
 
 MOST_BACKUPS: Final = 5000
 MOST_OF_VOLUME: Final = 100
@@ -54,6 +56,7 @@ class DesiredBackup(NamedTuple):
 
     policy: BackupPolicy
     service: Service
+    is_default: bool = False  # no file has asked for it
 
 
 class BackupGroup(NamedTuple):
@@ -65,6 +68,11 @@ class BackupGroup(NamedTuple):
     def names(self) -> tuple[str, ...]:
         """The names of the volumes."""
         return tuple(self.members)
+
+    @property
+    def is_default(self) -> bool:
+        """Whether all its volumes have the default policy."""
+        return all(desired.is_default for desired in self.members.values())
 
     @property
     def dumps(self) -> tuple[str, ...]:
@@ -131,13 +139,20 @@ def desired_backups(state: ClusterState) -> dict[str, DesiredBackup]:
 
 def groups_of(state: ClusterState) -> Sequence[BackupGroup]:
     """Return all volumes with a policy, each in one group."""
-    return _groups(state.services, storage_map(state), unadopted_volumes(state.nodes)).all
+    return _groups(state).all
 
 
 def group_of(state: ClusterState, name: str) -> BackupGroup | None:
     """Return the group of a volume; None if it has no policy."""
-    groups = _groups(state.services, storage_map(state), unadopted_volumes(state.nodes))
-    return groups.by_volume.get(name)
+    return _groups(state).by_volume.get(name)
+
+
+def unrecorded_volumes(state: ClusterState) -> dict[str, Service]:
+    """Return the volumes that lack the default only until their stack's next deployment."""
+    storage = storage_map(state)
+    undecided = _policies(state.services, storage, unadopted_volumes(state.nodes)).undecided
+    kept = with_data_to_keep(state, storage, undecided)
+    return {name: volume.service for name, volume in kept.items() if not volume.is_recorded}
 
 
 def is_unmade(state: ClusterState, name: str) -> bool:
@@ -167,22 +182,47 @@ class _Groups(NamedTuple):
     by_volume: Mapping[str, BackupGroup]
 
 
+class _Policies(NamedTuple):
+    """What the specs say about the backups of volumes, by name."""
+
+    own: Mapping[str, DesiredBackup]
+    undecided: Mapping[str, Undecided]
+
+
 @functools.lru_cache(maxsize=1)  # the leader's loops ask each second
-def _groups(services: Table[Service], storage: StorageMap, unadopted: frozenset[str]) -> _Groups:
-    """Group the volumes with a policy as their tasks need them.
+def _policies(
+    services: Table[Service], storage: StorageMap, unadopted: frozenset[str]
+) -> _Policies:
+    """Read the policies of the mounts.
 
     The `unadopted` volumes are left out, as their data is still in the engine's own volumes.
     """
-    members: dict[str, DesiredBackup] = {}
-    asking = (service for service in services if _may_ask(service))
-    for service in sorted(asking, key=lambda service: (_is_job(service), service.spec.name)):
+    own: dict[str, DesiredBackup] = {}
+    mounting = sorted(
+        filter(may_have_storage, services),
+        key=lambda service: (_is_job(service), service.spec.name),
+    )
+    for service in mounting:
         uses = (use for slot in storage.slots_of(service) for use in uses_of(service, slot))
         for use in uses:
             if use.is_of_step or use.storage.kind != "volume" or use.storage.name in unadopted:
                 continue
             policy = policy_of(use.mount)
             if policy.is_wanted and use.is_binding:  # spread replicas have no one copy to back up
-                members.setdefault(use.storage.name, DesiredBackup(policy, service))
+                own.setdefault(use.storage.name, DesiredBackup(policy, service))
+    undecided = undecided_in(mounting, storage)
+    return _Policies(own, {name: one for name, one in undecided.items() if name not in unadopted})
+
+
+@functools.lru_cache(maxsize=1)
+def _groups(state: ClusterState) -> _Groups:
+    """Group the volumes with a policy as their tasks need them."""
+    storage = storage_map(state)
+    own, undecided = _policies(state.services, storage, unadopted_volumes(state.nodes))
+    members = dict(own)
+    policies = {name: desired.policy for name, desired in own.items()}
+    for name, policy in default_policies(state, storage, undecided, policies):
+        members[name] = DesiredBackup(policy, undecided[name].service, is_default=True)
     needed_together = {storage.group_of(Storage("volume", name)).volumes for name in members}
     groups = [
         BackupGroup({name: members[name] for name in names if name in members})
@@ -436,15 +476,5 @@ def with_backups(state: ClusterState, node: Node, reported: Sequence[VolumeBacku
     return replace(node, backups=tuple(accepted[index] for index in sorted(kept, reverse=True)))
 
 
-def _may_ask(service: Service) -> bool:
-    return DEFAULTS_LABEL in service.spec.labels or _has_label(service.spec, BACKUPS_LABEL)
-
-
 def _is_job(service: Service) -> bool:
     return service.spec.is_job or service.timetable is not None
-
-
-def _has_label(spec: ServiceSpec, label: str) -> bool:
-    """Whether a service mounts a volume with this label."""
-    of_mounts = (mount.volume_options for mount in mounts_of(spec.task_template))
-    return any(options is not None and label in (options.labels or ()) for options in of_mounts)

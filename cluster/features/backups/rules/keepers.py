@@ -16,16 +16,15 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.errors import ClusterError, DiskFull
-from cluster.features.backups.rules.groups import (
-    BackupGroup,
-)
+from cluster.features.backups.rules.default_policy import is_tied_to_one_node, names_one_node
+from cluster.features.backups.rules.groups import BackupGroup
 from cluster.features.backups.rules.memory import is_too_small, limits_with, size_class
 from cluster.features.backups.rules.partial_runs import ready_home
 from cluster.features.backups.rules.retention import current_on
 from cluster.locality.homes import home_node, homes_of, set_home
 from cluster.locality.storage import Storage, storage_map
 from cluster.model.ids import NodeId
-from cluster.model.nodes.constraint import node_fits, parse
+from cluster.model.nodes.constraint import node_fits
 from cluster.model.nodes.node import Node
 from cluster.model.volumes.volume import (
     VolumeBackup,
@@ -102,7 +101,8 @@ def is_alone(state: ClusterState, group: BackupGroup, source: Node) -> bool:
 def _fitting_nodes(state: ClusterState, group: BackupGroup, source: Node) -> list[Node]:
     """Return the other nodes that meet the constraints of all services that need the volumes.
 
-    Constraints that name a single node are ignored, as no other node could meet them.
+    Constraints that name a single node are ignored, as no other node could meet them. But they may
+    be about trust, so default backups then go only to managers, which can read everything anyway.
     """
     services = storage_map(state).group_of(Storage("volume", group.names[0])).services
     asking = (desired.service for desired in group.members.values())
@@ -110,17 +110,16 @@ def _fitting_nodes(state: ClusterState, group: BackupGroup, source: Node) -> lis
         None, (service.spec.task_template.placement for service in (*services, *asking))
     )
     written = (text for placement in placements for text in placement.constraints)
-    constraints = [text for text in written if not _names_one_node(text)]
+    constraints = [text for text in written if not names_one_node(text)]
+    if group.is_default and is_tied_to_one_node(services):
+        constraints.append("node.role == manager")
     return [node for node in state.nodes if node.id != source.id and node_fits(constraints, node)]
-
-
-def _names_one_node(text: str) -> bool:
-    constraint = parse(text)
-    return constraint.is_equal and constraint.key.lower() in ("node.hostname", "node.id")
 
 
 def lack_of_nodes(group: BackupGroup, found: int) -> str:
     """Return why there are only so many nodes for the backups."""
+    if group.is_default:
+        return "no other active node may keep its backup: start or add one"
     return (
         f"too few nodes can keep a backup, as backups: {group.backups} needs as many other active"
         f" nodes that meet the service's constraints, and has {found}: start or add one, or ask"

@@ -136,9 +136,10 @@ def owner_name(service: Service) -> str:
 
 
 def owners_with_backups(state: ClusterState) -> set[str]:
-    """Return the `owner_name` of each service that needs a volume with a policy."""
+    """Return the `owner_name` of each service that needs a volume whose file asks for backups."""
     storages = storage_map(state)
-    needed = (storages.group_of(Storage("volume", group.names[0])) for group in groups_of(state))
+    asked = (group for group in groups_of(state) if not group.is_default)
+    needed = (storages.group_of(Storage("volume", group.names[0])) for group in asked)
     return {owner_name(service) for group in needed for service in group.services}
 
 

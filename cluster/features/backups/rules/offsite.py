@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
 from cluster.features.backups.rules.anonymous import anonymous_with
+from cluster.features.backups.rules.default_policy import OFFSITE_EVERY_S
 from cluster.features.backups.rules.groups import (
     BackupGroup,
     desired_backups,
@@ -211,10 +212,23 @@ def groups_with(state: ClusterState, names: Sequence[str]) -> list[BackupGroup]:
         }
         is_asked = not names or any(name in members for name in names)
         if members and is_asked:
-            groups.append(BackupGroup(members))
+            groups.append(_less_often(BackupGroup(members)))
     if unknown := set(names).difference(*(group.names for group in groups)):
         raise NotFound(f"no service has a volume {min(unknown)} with `x-stack: {{offsite: true}}`")
     return groups
+
+
+def _less_often(group: BackupGroup) -> BackupGroup:
+    """Return a group with the interval of its off-site backups."""
+    if not group.is_default:
+        return group
+    every_s = max(group.every_ns // SECOND_NS, OFFSITE_EVERY_S)
+    return BackupGroup(
+        {
+            name: desired._replace(policy=replace(desired.policy, every_s=every_s))
+            for name, desired in group.members.items()
+        }
+    )
 
 
 def labels_of(state: ClusterState, name: str) -> Labels:

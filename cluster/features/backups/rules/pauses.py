@@ -9,6 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from cluster.features.backups.rules.default_policy import DEFAULT_POLICY, PAUSES_IN_INTERVAL
 from cluster.features.backups.rules.groups import BackupGroup, backups_of, groups_of
 from cluster.features.backups.rules.offsite import saved_of
 from cluster.locality.homes import homes_of, set_home
@@ -37,6 +38,7 @@ _RETRY_PAUSES: Final = 10
 """After a backup has failed for another reason, containers run for so many times its pause."""
 
 _MAX_NAMED_VOLUMES: Final = 5
+_MINUTE_NS: Final = 60 * SECOND_NS
 
 _SMALL_BYTES: Final = 200_000_000
 """A node reads so much within a fraction of a second, on any file system."""
@@ -46,7 +48,9 @@ SHORTER_PAUSES: Final = f"for a large database use a dump, or XFS in place of ex
 LESS_LOAD: Final = (
     f"the data is small, so the node was busy or there are many files: {ABOUT_PAUSES}"
 )
-WAYS_OUT: Final = f"allow more with max_pause in x-stack, or use a dump: {ABOUT_PAUSES}"
+WAYS_OUT: Final = (
+    f"write `backups: 1` and a longer max_pause in its x-stack, or use a dump: {ABOUT_PAUSES}"
+)
 
 
 def paused_volumes(group: BackupGroup) -> list[str]:
@@ -70,6 +74,8 @@ def timed_out(
 def note_pause(tx: Transaction, group: BackupGroup, pause: BackupPause) -> None:
     """Store the last pause of a group if it was long, so that most backups write nothing."""
     is_long = pause.length_s >= min(LONG_PAUSE_S, WARNING_SHARE * limit_s(group))
+    if group.is_default:  # its interval follows from it
+        is_long = PAUSES_IN_INTERVAL * pause.length_s > DEFAULT_POLICY.every_s
     kept = replace(pause, volumes=tuple(paused_volumes(group))) if is_long else None
     for name in group.names:
         home = homes_of(tx.state).get(name)
@@ -136,12 +142,14 @@ def long_pause(state: ClusterState, *together: BackupGroup) -> Finding | None:
         text += f" and failed at max_pause, so scheduled backups wait until {next_time}"
         command = "run" if group.backups else "offsite run"
         remedy = f"{WAYS_OUT}; `stack backup {command} {name}` tries at once"
-    elif pause.length_s >= WARNING_SHARE * limit_s(group):
+    elif pause.length_s >= WARNING_SHARE * limit_s(group) and not group.is_default:
         severity = "warning"
         text += f", and backups fail at its max_pause of {limit_s(group)} s"
         remedy = WAYS_OUT
     elif pause.length_s >= LONG_PAUSE_S:
         severity = "note"
+        if group.is_default:
+            text += f", so backups are made only every {group.every_ns // _MINUTE_NS} minutes"
         remedy = LESS_LOAD if _are_small(state, together) else SHORTER_PAUSES
     else:
         return None

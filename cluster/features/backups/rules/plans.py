@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from cluster.errors import ClusterError, FailedPrecondition, Unavailable
 from cluster.features.backups.rules.groups import (
     BackupGroup,
+    BackupSet,
     by_run,
     group_of,
     groups_of,
@@ -50,9 +51,14 @@ from cluster.model.units import SECOND_NS, Timestamp
 from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.backup_policy import BackupPolicy
 
 SETTLE_S: Final = 5.0
 """After a run, nodes have so long to report its backups. Each failure doubles the wait."""
+
+FIRST_START_NS: Final = 30 * SECOND_NS
+"""The first default backup waits so long after the first start, in which a database sets itself up.
+An empty volume gets its next one so soon once it has files."""
 
 _YEAR_NS: Final = 365 * 24 * 3600 * SECOND_NS
 """A backup from further in the future is taken for the work of a wrong clock, and is ignored."""
@@ -168,9 +174,7 @@ def still_wanted(state: ClusterState, groups: Sequence[BackupGroup]) -> list[Bac
 def _wait_s(
     state: ClusterState, group: BackupGroup, last: LastRun, now: Timestamp, now_s: float
 ) -> float:
-    if any(
-        desired.policy != last.group.members[name].policy for name, desired in group.members.items()
-    ):
+    if _own_policies(group) != _own_policies(last.group):
         return 0  # a user may have fixed what has failed
     if last.lacked_nodes and has_targets(state, group):
         return 0  # a node has joined, or is back
@@ -180,6 +184,11 @@ def _wait_s(
     if not (last.failures or last.lacked_nodes or is_settling(state, group, last, now_s)):
         return 0  # the nodes have reported its backups, so their ages decide
     return min(SETTLE_S * 2.0**last.failures, every_s)
+
+
+def _own_policies(group: BackupGroup) -> dict[str, BackupPolicy]:
+    """Return the policies that files give a group; a default one changes with its own pauses."""
+    return {name: one.policy for name, one in group.members.items() if not one.is_default}
 
 
 def is_settling(
@@ -243,11 +252,32 @@ def is_due(state: ClusterState, group: BackupGroup, now: Timestamp) -> bool:
         return False
     if waits_for_start(state, group, source.id, last_backup_at, now):
         return False
+    if group.is_default and (not targets(state, group, source) or _is_new(state, group, now)):
+        return False
     if any(home.backup_error for home in homes):
         return may_retry(state, group, last_backup_at, now)
-    ages = [now - kept.taken_at for kept in good_sets(state, group)]
-    fresh = sum(0 <= age < group.every_ns for age in ages)
+    sets = good_sets(state, group)
+    fresh = sum(0 <= now - kept.taken_at < _lifetime_ns(group, kept, source) for kept in sets)
     return fresh < group.backups and (not fresh or fresh < len(targets(state, group, source)))
+
+
+def _is_new(state: ClusterState, group: BackupGroup, now: Timestamp) -> bool:
+    """Whether a group has never had a backup, and its services have only just begun to run."""
+    if any(last_backup_at(state, name) for name in group.names):
+        return False
+    services = {desired.service.id for desired in group.members.values()}
+    statuses = (task.status for one in services for task in state.tasks_of_service(one))
+    times = [status.timestamp for status in statuses if status.state >= TaskState.STARTING]
+    return bool(times) and 0 <= now - min(times) < FIRST_START_NS
+
+
+def _lifetime_ns(group: BackupGroup, kept: BackupSet, source: Node) -> int:
+    """Return for how long backups need no successor; a volume's first files do not wait for one."""
+    were_empty = {backup.volume for backup in kept.backups if backup.is_empty}
+    has_first_files = any(
+        volume.name in were_empty and not volume.is_empty for volume in source.volumes or ()
+    )
+    return FIRST_START_NS if group.is_default and has_first_files else group.every_ns
 
 
 def dumping_task(state: ClusterState, group: BackupGroup, name: str, source: Node) -> str:
