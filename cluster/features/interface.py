@@ -74,7 +74,7 @@ class Feature:
         findings: the problems that the doctor shows. It runs in a thread, and reads only the state.
         metrics: adds those that follow from the state.
         service_members: returns further members of a service's JSON.
-        offer: says how a lost volume can come back, for the tasks that wait for it.
+        offer: says how the lost volumes of a stack can come back, for the tasks that wait.
         on_restore: adjusts the state of a cluster that is restored from a backup.
         on_manager: sets up its objects when a manager starts.
     """

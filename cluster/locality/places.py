@@ -191,14 +191,14 @@ class VolumePlaces:
             )
         node = self._state.node(home.node_id)
         if node is None:
-            return AllowedNodes(refusal=_removed(name, home.node_name), lost=name)
+            refusal = _removed(name, home.node_name)
+            return AllowedNodes(refusal=refusal, lost=name, last_resort=_without_backup(name))
         may_be_missing = may_begin_empty(self._state, name, home)
         if not may_be_missing and node.status.state == "ready" and _lacks(node, name):
             return AllowedNodes(
                 refusal=f"volume {name} was on {node.shown_name} and is missing there",
                 lost=name,
-                last_resort="restore it with `stack volume load`, or begin with an empty one:"
-                f" `stack volume use {name} NODE`",
+                last_resort=_without_backup(name),
             )
         return self._on_node(name, node.id, task)
 
@@ -209,11 +209,7 @@ class VolumePlaces:
         """
         node = self._state.node(last.node_id)
         if node is None:
-            return (
-                None
-                if self._nodes_with(name)
-                else AllowedNodes(refusal=_removed(name, last.node_id))
-            )
+            return None if self._nodes_with(name) else _on_removed(name, last.node_id)
         is_gone = _lacks(node, name) and last.status.state.is_terminal
         # The report may be older than the volume, so the task leaves only for a reason.
         may_stay = node.spec.availability == "active" and suits(task.spec, node)
@@ -224,7 +220,7 @@ class VolumePlaces:
     def _on_node(self, name: str, node_id: NodeId, task: Task) -> AllowedNodes:
         node = self._state.node(node_id)
         if node is None:
-            return AllowedNodes(refusal=_removed(name, node_id))
+            return _on_removed(name, node_id)
         where = f"volume {name} is on {node.shown_name}"
         if not node.accepts_tasks:
             refusal = f"{where}, which {condition_of(node, self._now)}"
@@ -372,8 +368,17 @@ def _lacks(node: Node, name: str) -> bool:
     return node.volumes is not None and all(volume.name != name for volume in node.volumes)
 
 
+def _on_removed(name: str, node: str) -> AllowedNodes:
+    """Return the place of a volume without a home, which therefore has no backups either."""
+    return AllowedNodes(refusal=f"{_removed(name, node)}: {_without_backup(name)}")
+
+
 def _removed(name: str, node: str) -> str:
+    return f"volume {name} was on {node}, which was removed from the cluster"
+
+
+def _without_backup(name: str) -> str:
     return (
-        f"volume {name} was on {node}, which was removed from the cluster: restore it with"
-        f" `stack volume load`, or begin with an empty one: `stack volume use {name} NODE`"
+        "restore it with `stack volume load`, or begin with an empty one:"
+        f" `stack volume use {name} NODE`"
     )

@@ -31,7 +31,7 @@ from stack.engine_api import phrases
 from stack.engine_api.docker_phrases import NO_SUITABLE_NODE, UNHEALTHY
 from stack.engine_api.extensions import dependencies_of, routes_of
 from stack.engine_api.rollout_rules import STOPPED_FROM_OUTSIDE
-from stack.engine_api.task_errors import explain, is_of_check
+from stack.engine_api.task_errors import explain, is_of_check, is_with_offer
 from stack.engine_api.well_known import STOPPED_LABEL
 
 MINUTES: Final = 10
@@ -289,6 +289,8 @@ def _remedy_for(state: ClusterState, dependency: Service) -> str:
     spec = dependency.spec
     if any(task.status.runs_init_scripts for task in live_tasks(state, dependency)):
         return f"wait for them to end: `stack logs {spec.name}` shows how far they are"
+    if any(is_with_offer(task.status.error) for task in live_tasks(state, dependency)):
+        return ""  # the one next step is shown with that service
     if not spec.is_stopped:
         return f"see why: `stack service ps {spec.name}`"
     if spec.is_global or STOPPED_LABEL in spec.labels:

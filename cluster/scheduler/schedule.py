@@ -62,6 +62,7 @@ from cluster.model.ids import NewId, NodeId, ServiceId, TaskId
 from cluster.model.meta import Meta
 from cluster.model.nodes.node import Node
 from cluster.model.services.service import Service
+from cluster.model.stack import stack_of
 from cluster.model.tasks.task import Task, TaskStatus
 from cluster.model.tasks.task_state import TaskState, Writer, may_move
 from cluster.model.tasks.volume_mounts import all_mounts, has_own_data, mounts_of
@@ -90,8 +91,9 @@ ASSIGNED_MESSAGE = "scheduler assigned task to node"
 CONFIRMED_MESSAGE = "scheduler confirmed task can run on preassigned node"
 
 
-FindOffer = Callable[[ClusterState, str, Timestamp], tuple[str, Timestamp] | None]
-"""Returns how a lost volume can come back, and until when that text is right; None for no way."""
+FindOffer = Callable[[ClusterState, Service, Timestamp], tuple[str, Timestamp] | None]
+"""Returns how the lost volumes of a service and its stack can come back, and until when that text
+is right; None for no way."""
 
 
 class Scheduler:
@@ -227,6 +229,7 @@ class _Pass:
         self._now = now
         self._cache = cache
         self._offers = offers
+        self._ways_out: dict[str, list[str]] = {}  # by stack, or by the ID of a service without one
         self._places = TaskPlaces(state, now)
         self._fronts = FrontPlaces(state)
         self._renewed: Cluster | None = None  # once volumes were made anew
@@ -398,7 +401,7 @@ class _Pass:
             first = len(self._updated)
             place = self._place_of(task)
             if place.refusal:
-                self._refuse([task], self._why_refused(place))
+                self._refuse([task], self._why_refused(task, place))
             elif not (
                 self._decide_by_front(task, place, pipeline)
                 or self._assign_to_preferred(task, place, others, pipeline)
@@ -538,15 +541,22 @@ class _Pass:
                 return True
         return False
 
-    def _why_refused(self, place: AllowedNodes) -> str:
+    def _ways_out_for(self, task: Task) -> list[str]:
+        """Return the offers for a task's lost data, and note when their text may change."""
+        service = self._state.service_of(task)
+        if service is None:
+            return []
+        owner = stack_of(service.spec.labels) or service.id
+        if owner not in self._ways_out:
+            found = (find(self._state, service, self._now) for find in self._offers)
+            offers = list(filter(None, found))
+            self._ways_out[owner] = [text for text, _ in offers]
+            self._wakes += (valid_until for _, valid_until in offers)
+        return self._ways_out[owner]
+
+    def _why_refused(self, task: Task, place: AllowedNodes) -> str:
         """Return the error of a task that has no place, and note when that text may change."""
-        ways_out = []
-        for find in self._offers:
-            offer = find(self._state, place.lost, self._now) if place.lost else None
-            if offer is not None:
-                text, valid_until = offer
-                ways_out.append(text)
-                self._wakes.append(valid_until)
+        ways_out = self._ways_out_for(task) if place.lost else []
         if place.until is not None:
             self._wakes.append(place.until)
         why = "; ".join(filter(None, (place.refusal, *(ways_out or [place.last_resort]))))

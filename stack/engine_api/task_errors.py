@@ -92,6 +92,19 @@ def advice_for(error: str) -> str | None:
     return next((advice for phrase, advice in _ADVICE.items() if phrase in error), None)
 
 
+def without_offer(error: str) -> str:
+    """Return an error without the command that restores lost volumes, which is shown only once."""
+    if not is_with_offer(error):
+        return error
+    return f"{docker_phrases.NO_SUITABLE_NODE} ({_without_node(error).cause})"
+
+
+def is_with_offer(error: str) -> bool:
+    """Whether an error has the command that restores the lost volumes of its task's stack."""
+    has_no_node = error.startswith(docker_phrases.NO_SUITABLE_NODE)
+    return has_no_node and phrases.RESTORE_COMMAND.is_in(error)
+
+
 def is_of_check(error: str) -> bool:
     """Whether an error is that of a health check."""
     return docker_phrases.UNHEALTHY in error or phrases.NOT_HEALTHY_YET.is_in(error)

@@ -14,8 +14,8 @@ pytestmark = pytest.mark.with_features
 
 CAUSE = "volume shop_data is on h1, which is down since 22:13 UTC"
 OFFER = (
-    "The newest backup is less than a minute old, on h2: `stack backup restore shop_data`"
-    " restores it"
+    "The newest backup is less than a minute old, on h2, and lacks the writes since"
+    " 2023-11-14 22:13:25 UTC: `stack backup restore shop_data` restores it"
 )
 FAILOVER = {"backups": 1, "failover_after": "1m"}
 

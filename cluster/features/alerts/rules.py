@@ -21,10 +21,11 @@ from cluster.commands.cluster import the_cluster
 from cluster.features.alerts.announced_work import OVERRUN_S, Work
 from cluster.features.alerts.problem_stacks import stack_of_problem
 from cluster.model.cluster import AlertReceiver
-from cluster.model.messages.diagnosis import Finding, headline
+from cluster.model.messages.diagnosis import LOST_DATA, Finding, headline
 from cluster.store.audit_log import printable
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.phrases import RESTORE_COMMAND
 from stack.engine_api.repetitions import Statement, said_once
 
 FIRING_AFTER_S: Final = 60.0  # shorter problems, such as a reboot, cause no message
@@ -33,7 +34,8 @@ REPEAT_S: Final = 55.0  # at least, between two requests to a receiver
 _GROUPING_S: Final = 60.0  # how long a change that is due waits for younger ones
 _MAX_PER_MESSAGE: Final = 50  # of new problems, and of resolved ones; the others stay due
 _MAX_PER_GROUP: Final = _MAX_PER_MESSAGE - 1  # limits what is stored; a line counts the others
-_MAX_LINES: Final = 9  # of `_MAX_LINE_CHARS` each; Discord takes 2,000
+_MAX_LINES: Final = 9  # of `_MAX_LINE_CHARS` each, except those with a command
+_MAX_DISCORD_CHARS: Final = 2000  # it refuses a longer message
 _CLUSTER_ID_CHARS: Final = 12  # as in the tables of the command line
 _MAX_LINE_CHARS: Final = 200
 _LINE: Final = re.compile(r"(?:\[(.*?)\] )?(.*)", re.DOTALL)  # the node, if any, and the text
@@ -92,8 +94,11 @@ def decide(
     ended = [subject for subject in due if subject not in problems]
     if lost_nodes := list(filter(_is_lost_node, begun)):
         begun = list(dict.fromkeys([*lost_nodes, *_outages(found, problems), *begun]))
+    offers = {one.subject: _offer_line(one) for one in found if _is_lost_data(one.subject)}
+    begun.sort(key=lambda subject: (not _is_lost_node(subject), subject not in offers))
+    lines = {**problems, **offers}
     notice = Notice(
-        firing={subject: problems[subject] for subject in begun[:_MAX_PER_MESSAGE]},
+        firing={subject: lines[subject] for subject in begun[:_MAX_PER_MESSAGE]},
         resolved={subject: reported[subject] for subject in ended[:_MAX_PER_MESSAGE]},
     )
     return ReceiverState(due_at_s=due_at_s, quiet_until_s=now_s + REPEAT_S), notice
@@ -110,7 +115,12 @@ def reported_after(reported: Mapping[str, str], delivered: Notice) -> dict[str, 
     """Return the open problems that a receiver knows of once it has accepted a notice."""
     ended = delivered.resolved
     still_open = {subject: line for subject, line in reported.items() if subject not in ended}
-    return {**still_open, **delivered.firing}
+    # The message that resolves a problem must not repeat its command.
+    begun = {
+        subject: _line("", headline(line)) if _is_lost_data(subject) else line
+        for subject, line in delivered.firing.items()
+    }
+    return {**still_open, **begun}
 
 
 def message(state: ClusterState, firing: Sequence[str], resolved: Sequence[str]) -> dict[str, Any]:
@@ -118,17 +128,13 @@ def message(state: ClusterState, firing: Sequence[str], resolved: Sequence[str])
     cluster_id = the_cluster(state).id
     lines = [f"PROBLEM: {line}" for line in _joined(firing)]
     lines += [f"RESOLVED: {line}" for line in _joined(resolved)]
-    if len(lines) > _MAX_LINES:
-        lines = [*lines[:_MAX_LINES], f"and {len(lines) - _MAX_LINES} more"]
-    if firing:
-        lines.append("Run `stack cluster doctor` for causes and remedies.")
-    if not lines:
-        lines.append("This is a test.")
-    text = "\n".join([f"Stackyard cluster {cluster_id[:_CLUSTER_ID_CHARS]}", *lines])
-    text = text.replace("<", "?").replace("@", "?")  # chats would make mentions of them
+    text = _text_of(cluster_id, lines, is_firing=bool(firing))
+    content = text
+    if len(text) > _MAX_DISCORD_CHARS:
+        content = _text_of(cluster_id, list(map(_without_offer, lines)), is_firing=bool(firing))
     return {
         "text": text,  # shown by Slack and ntfy
-        "content": text,  # shown by Discord
+        "content": content,  # shown by Discord
         "cluster": cluster_id,
         "firing": firing,
         "resolved": resolved,
@@ -146,11 +152,41 @@ def update_receiver(tx: Transaction, url: str, **members: Any) -> None:
             tx.update(replace(cluster, receivers={**cluster.receivers, name: new}))
 
 
+def _text_of(cluster_id: str, problems: Sequence[str], *, is_firing: bool) -> str:
+    lines = list(problems[:_MAX_LINES])
+    if len(problems) > _MAX_LINES:
+        lines.append(f"and {len(problems) - _MAX_LINES} more")
+    if is_firing:
+        lines.append("Run `stack cluster doctor` for causes and remedies.")
+    if not lines:
+        lines.append("This is a test.")
+    text = "\n".join([f"Stackyard cluster {cluster_id[:_CLUSTER_ID_CHARS]}", *lines])
+    return text.replace("<", "?").replace("@", "?")  # chats would make mentions of them
+
+
+def _without_offer(line: str) -> str:
+    """Leave the command out of a message's line, because a part of it would restore too little."""
+    if not RESTORE_COMMAND.is_in(line):
+        return line
+    label, _, problem = line.partition(": ")
+    return f"{label}: {_line('', headline(problem))}"
+
+
 def _joined(lines: Sequence[str]) -> Iterator[str]:
     """Yield one line for those that differ only in their node or their volume."""
     parts = filter(None, map(_LINE.fullmatch, lines))
     for joined in said_once(Statement((), part[1] or "", part[2]) for part in parts):
-        yield _line(joined.node, joined.text)
+        is_offer = not joined.node and RESTORE_COMMAND.is_in(joined.text)
+        yield joined.text if is_offer else _line(joined.node, joined.text)
+
+
+def _offer_line(problem: Finding) -> str:
+    """Return the line of lost data with its command, which is never cut.
+
+    The later clauses of the remedy are left out, as they may quote errors.
+    """
+    text = f"{headline(problem.text)}: {problem.remedy.partition('; ')[0]}"
+    return printable(text, len(text))
 
 
 def _line(node: str, text: str) -> str:
@@ -228,6 +264,10 @@ def _outages(found: Sequence[Finding], problems: Mapping[str, str]) -> list[str]
 
 def _is_lost_node(subject: str) -> bool:
     return subject == f"{_node_of(subject)}/nodes/down"
+
+
+def _is_lost_data(subject: str) -> bool:
+    return subject.startswith(f"/services/{LOST_DATA}")
 
 
 def _node_of(subject: str) -> str:

@@ -31,7 +31,7 @@ from cluster.features.backups.routes import (
 )
 from cluster.features.backups.rules.data_rollbacks import interrupted_findings
 from cluster.features.backups.rules.groups import with_backups
-from cluster.features.backups.rules.lost_volumes import offer_for
+from cluster.features.backups.rules.offers import offer_findings, offer_for
 from cluster.features.backups.rules.offsite import after_restore
 from cluster.features.backups.rules.pauses import pause_findings
 from cluster.features.backups.rules.preview_data import check_filled
@@ -85,6 +85,7 @@ BACKUPS: Final = Feature(
     ),
     admission=Admission(warnings=key_warnings, on_write=check_filled),
     findings=lambda state, now: (
+        *offer_findings(state, now),
         *volume_findings(state),
         *cost_findings(state, now),
         *key_findings(state),

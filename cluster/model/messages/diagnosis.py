@@ -181,6 +181,10 @@ LEFTOVER: Final = "leftover"
 """The label of a finding about something that nothing uses any more; see `headline`."""
 
 
+LOST_DATA: Final = "lost data of "
+"""Begins the topic of a finding whose remedy begins with the command that restores lost volumes."""
+
+
 class Finding(ObjectStruct, frozen=True, gc=False):
     """A problem: where, what, and what to do about it; `node` is "" if it is on no node."""
 

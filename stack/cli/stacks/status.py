@@ -19,7 +19,7 @@ from stack.deploy.waiting.progress import Progress
 from stack.deploy.waiting.way_back import way_back
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
-from stack.engine_api.task_errors import as_sentence, explain
+from stack.engine_api.task_errors import as_sentence, explain, is_with_offer
 from stack.errors import EngineError, StackError
 from stack.features.proxy.certificates import certificate_problem, expiry_of
 from stack.features.proxy.outages import outage_of
@@ -65,7 +65,9 @@ def status(client: EngineClient, stack: str, *, listing: Listing) -> None:
         domains = "\n".join(_domains(client, {row["name"] for row in found}))
         owners = "\n".join(map(str, paths))
         holder = deployment_status.describe_holder(state)
-        for line in filter(None, (*map(_outlook, found), owners, domains, note, holder, *advice)):
+        for line in filter(
+            None, (*_outlooks(stack, found), owners, domains, note, holder, *advice)
+        ):
             say(f"\n{line}")
 
 
@@ -103,6 +105,17 @@ def _phase_of(problem: Json) -> str:
     if problem["kind"] == "starting":
         return "starting"
     return "unhealthy" if problem["severity"] == "error" else "degraded"
+
+
+def _outlooks(stack: str, services: list[Json]) -> list[str]:
+    """Return the `_outlook` of each service, but only one for all that wait for lost volumes."""
+    waiting = [service for service in services if is_with_offer(service["reason"])]
+    if len(waiting) <= 1:
+        return list(map(_outlook, services))
+    names = ", ".join(service["name"] for service in waiting)
+    next_step = explain(waiting[0]["reason"]).next_step
+    others = (_outlook(service) for service in services if service not in waiting)
+    return [one_line(f"Stack {stack} lacks the data of {names}. {next_step}"), *others]
 
 
 def _outlook(service: Json) -> str:

@@ -42,12 +42,13 @@ class Listing:
     Attributes:
         form: one of `WORDS` or a template.
         quiet: print only what names a row, unless there is a template.
+        is_whole: cut no cell to the width of the terminal.
     """
 
     def __init__(self, form: str, *, is_json: bool, no_trunc: bool, quiet: bool = False) -> None:
         self.form = "json" if is_json else form
         self.quiet = quiet
-        self._is_whole = no_trunc
+        self.is_whole = no_trunc
 
     def show(
         self, rows: Sequence[Row], columns: Columns, identity: str = "ID", *, sentences: int = 0
@@ -74,7 +75,7 @@ class Listing:
             if self.form == "markdown":
                 say(markdown_table(cells, headings))
             elif sys.stdout.isatty():
-                width = None if self._is_whole else size()[0]
+                width = None if self.is_whole else size()[0]
                 say(terminal_table(cells, headings, width, sentences))
             else:
                 say(table(cells, headings))

@@ -135,9 +135,10 @@ def restore(
     With --stack, all volumes of a stack go back to the same backup run: the last one, or that of
     --id.
 
-    Without an option, the newest backup replaces volumes whose node is lost. Their services
-    continue on the node with the backup. If the old node comes back, its containers are stopped and
-    its volumes are set aside.
+    Without an option, the newest backup replaces volumes whose node is lost, and the others stay as
+    they are; 'stack status' prints this command. Their services continue on the node with the
+    backup. If no node can give it, an older or off-site one is used. If the old node comes back,
+    its containers are stopped and its volumes are set aside.
 
     With --to-volume, the newest or the chosen backup of VOLUME replaces the data of another volume,
     which is created if necessary. VOLUME and its services are left alone. If the other volume
@@ -252,7 +253,7 @@ def _request_for(names: Sequence[str], choice: _Choice) -> _Request:
     if choice.backup_id:
         path = f"{volume}/backups/{quote(choice.backup_id)}"
         return _Request(path, f"{path}/restore", keeper)
-    return _Request(f"{volume}/recovery", f"{volume}/recover", keeper)
+    return _Request(f"{volume}/recovery", f"{volume}/recover", {**keeper, "any_source": 1})
 
 
 def _confirmed(plan: Json, names: Sequence[str], choice: _Choice, *, yes: bool) -> Json:
@@ -267,6 +268,7 @@ def _confirmed(plan: Json, names: Sequence[str], choice: _Choice, *, yes: bool) 
             confirm(f"Replace all data in volume {volumes}?", yes=yes)
         return {"replace": 1} if yes or (plan["ReplacesData"] and can_ask()) else {}
     unnamed = [f"the present data of {name}" for name in _further_volumes(plan, names, choice)]
+    unnamed += (f"what only a newer backup has of {name}" for name in plan.get("PassedOver", ()))
     confirm(f"Restore {volumes} on {plan['Target']}?", yes=yes, unnamed=unnamed)
     # While a person thinks, a newer backup may be made of data that is already damaged.
     return {"choice": plan["Choice"]} if can_ask() and not yes else {}

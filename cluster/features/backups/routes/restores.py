@@ -3,7 +3,8 @@
 What decides the volumes that change is part of the path: a manager ignores a parameter that it does
 not know, and would restore something else. All take ``no_backup``, with which the present data is
 not kept, and ``allow_damaged``. With ``to``, lost volumes are restored on that node. With ``join``,
-a request that is repeated while its restore runs gets the same job.
+a request that is repeated while its restore runs gets the same job. With ``any_source``, lost
+volumes whose newest backup is out of reach get an older or an off-site one (`lost_restores`).
 """
 
 import hashlib
@@ -21,7 +22,7 @@ from cluster.api.routing import NOT_AUDITED, Routes
 from cluster.commands.lookup import find_node
 from cluster.errors import RUN_AGAIN, FailedPrecondition, InvalidArgument, NotFound
 from cluster.features.backups.leader.control import BackupControl
-from cluster.features.backups.rules import other_volume, own_backups
+from cluster.features.backups.rules import lost_restores, other_volume, own_backups
 from cluster.features.backups.rules.groups import volumes_in
 from cluster.features.backups.rules.offsite import groups_with
 from cluster.features.backups.rules.own_backups import WantedBackup
@@ -44,14 +45,14 @@ ROUTES = Routes()
 @ROUTES.add("GET", "/stackyard/volumes/{name}/backups/{id}")
 async def plan_recovery(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Say which backups a restore would take, by default the newest, and what that means."""
-    return await _shown(api, _plan_volumes(api, request))
+    return await _shown(api, await _plan_volumes(api, request))
 
 
 @ROUTES.add("POST", "/stackyard/volumes/{name}/recover", audit="backup restore")
 @ROUTES.add("POST", "/stackyard/volumes/{name}/backups/{id}/restore", audit="backup restore")
 async def restore_backup(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Begin to give volumes and their groups the backups of one moment; commas part the names."""
-    return await _begun(api, request, _plan_volumes(api, request))
+    return await _begun(api, request, await _plan_volumes(api, request))
 
 
 @ROUTES.add("GET", "/stackyard/elsewhere/restore", audit=NOT_AUDITED)
@@ -127,6 +128,7 @@ async def _shown(api: RequestContext, plan: RestorePlan) -> web.Response:
         "Target": ", ".join(sorted({part.node.shown_name for part in plan.parts})),
         "TakenAt": rfc3339(first.taken_at) if first.taken_at else "",
         "ReplacesData": other_volume.has_data(api.store.view(), plan),
+        "PassedOver": list(plan.passed_over),
         "Consequences": restores.consequences(plan) + await restores.room.check(plan),
         "Choice": _choice_of(plan),
     }
@@ -162,15 +164,25 @@ def _choice_of(plan: RestorePlan) -> str:
     return hashlib.sha256(" ".join(sorted(sources)).encode()).hexdigest()
 
 
-def _plan_volumes(api: RequestContext, request: ApiRequest) -> RestorePlan:
+async def _plan_volumes(api: RequestContext, request: ApiRequest) -> RestorePlan:
     state = api.store.view()
     backup_id = request.parameters.get("id", "")
     target_text = request.query.get("to")
     target = find_node(state, target_text) if target_text else None
     wanted = WantedBackup(backup_id, named_node(state, request), _options(request), target)
-    return own_backups.plan_volumes(
-        state, _names(request.parameter("name")), wanted, api.clock.now()
-    )
+    names = _names(request.parameter("name"))
+    named = None
+    if lenient_flag(request.query, "any_source") and not (backup_id or wanted.keeper or target):
+        named = lost_restores.sort_out(state, names, wanted, api.clock.now())
+    if named is None:
+        return own_backups.plan_volumes(state, names, wanted, api.clock.now())
+    repositories = api.node.leading_part(BackupControl).repositories
+    snapshots = [
+        await repositories.with_anonymous(await repositories.choose(together, ""))
+        for together in lost_restores.offsite_names(state, named)
+    ]
+    # The restore checks again that the volumes are still lost.
+    return lost_restores.plan_restore(state, named, snapshots, wanted, api.clock.now())
 
 
 async def _plan_offsite(api: RequestContext, request: ApiRequest) -> RestorePlan:

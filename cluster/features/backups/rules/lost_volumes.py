@@ -1,10 +1,10 @@
 """Decides which backup can take the place of a lost volume, and whether a failover is safe.
 
-`leader.recovery` carries the decision out, and the scheduler shows the offer in the tasks that
-wait. Only the newest backup is restored, unless a user names a node or a backup.
+`leader.recovery` carries the decision out. Only the newest backup is chosen here, unless a user
+names a node or a backup; `lost_sources` looks further.
 
-The *offer* is the text that tells a user which backup exists and how to restore it. A volume's
-*home* is the node that has its data, and a *set* is the backups of its group on one node.
+A volume's *home* is the node that has its data, and a *set* is the backups of its group on one
+node.
 """
 
 from collections.abc import Iterator, Sequence
@@ -17,7 +17,6 @@ from cluster.features.backups.rules.health import max_age_ns, with_data
 from cluster.features.backups.rules.lease_limits import limits_of
 from cluster.features.backups.rules.memory import size_class
 from cluster.features.backups.rules.obstacles import shown_name, stranded
-from cluster.features.backups.rules.partial_runs import about_newer
 from cluster.features.backups.rules.restore_plan import DAMAGE_HINT
 from cluster.features.backups.rules.stack_runs import common_moment, sets_at, were_together
 from cluster.features.volumes.rules import nodes_with_front, why_not_on
@@ -32,7 +31,6 @@ from cluster.model.tasks.volume_mounts import volumes_of
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volumes.volume_recovery import UNFENCED
 from cluster.store.state import ClusterState
-from stack.engine_api.phrases import FAILS_OVER_AFTER, RESTORE_COMMAND
 from stack.engine_api.releases import OLDEST_RELEASE, is_too_old
 from stack.engine_api.wording import counted
 
@@ -40,7 +38,7 @@ _UNITS_S: Final = {"day": 86400, "hour": 3600, "minute": 60}
 _FEWEST_UNITS: Final = 2  # an age is shown in the largest unit of which it has so many
 
 
-class Offer(NamedTuple):
+class TimedText(NamedTuple):
     """A text with an age in it, and the time at which that age has to be worded anew."""
 
     text: str
@@ -237,29 +235,7 @@ def users_of(state: ClusterState, node: Node, names: Sequence[str]) -> Iterator[
             yield task
 
 
-def offer_for(state: ClusterState, name: str, now: Timestamp) -> Offer | None:
-    """Return how old the newest backup of a lost volume is, and how it is restored."""
-    has_backups = any(node.backups for node in state.nodes)
-    sets = groups.restorable_sets(state, lost_with(state, name)) if has_backups else []
-    if not sets:
-        return _offsite_offer(state, name, now)
-    newest = min(sets, key=lambda kept: (-kept.taken_at, bool(obstacle_on_keeper(state, kept))))
-    age = age_of(newest.taken_at, now)
-    obstacle = obstacle_on_keeper(state, newest)
-    home = home_node(state, name)
-    is_lost_too = bool(obstacle) and all(kept.node == home for kept in sets)
-    offsite = _offsite_offer(state, name, now) if is_lost_too else None
-    if offsite is not None:
-        return offsite
-    which = "backup with the service's other volumes" if about_newer(state, newest) else "backup"
-    text = f"the newest {which} is {age.text} old, on {newest.node.shown_name}"
-    if obstacle:
-        return Offer(f"{text}, {obstacle}: see {RESTORE_COMMAND}{name}`", age.until)
-    text += f": {RESTORE_COMMAND}{name}` restores it"
-    return Offer(text + _about_failover(state, name), age.until)
-
-
-def age_of(moment: Timestamp, now: Timestamp) -> Offer:
+def age_of(moment: Timestamp, now: Timestamp) -> TimedText:
     """Return the time since a moment in words, and the time at which those words change."""
     age_s = max(0, now - moment) // SECOND_NS
     fitting = (unit for unit, unit_s in _UNITS_S.items() if age_s >= _FEWEST_UNITS * unit_s)
@@ -267,7 +243,7 @@ def age_of(moment: Timestamp, now: Timestamp) -> Offer:
     unit_s = _UNITS_S[unit]
     number = age_s // unit_s
     text = counted(number, unit) if number else "less than a minute"
-    return Offer(text, Timestamp(moment + (number + 1) * unit_s * SECOND_NS))
+    return TimedText(text, Timestamp(moment + (number + 1) * unit_s * SECOND_NS))
 
 
 def _alternative(
@@ -282,32 +258,6 @@ def _alternative(
                 f" `stack backup restore {name} --from-node {quote(there)}`"
             )
     return ""
-
-
-def _offsite_offer(state: ClusterState, name: str, now: Timestamp) -> Offer | None:
-    setting = state.cluster.offsite if state.cluster is not None else None
-    saved = setting.saved.get(name) if setting is not None else None
-    if saved is None or not saved.at:
-        return None
-    age = age_of(saved.at, now)
-    command = f"{RESTORE_COMMAND}--offsite {name} --node NODE`"
-    return Offer(f"the newest backup is {age.text} old, off-site: {command} restores it", age.until)
-
-
-def _about_failover(state: ClusterState, name: str) -> str:
-    """Return the end of an offer, which says whether the volume is restored automatically."""
-    node = home_node(state, name)
-    if node is not None and node.status.state == "ready":  # the volume has vanished there
-        return ""
-    try:
-        limit_s = fails_over_after_s(state, name)
-    except FailedPrecondition as reason:
-        return f"; there is no automatic failover, as {reason}"
-    if not limit_s:
-        return ""
-    if error := homes_of(state)[name].failover_error:
-        return f"; automatic failover failed, and is retried: {error}"
-    return f"{FAILS_OVER_AFTER}{limit_s}s"
 
 
 def _against_failover(

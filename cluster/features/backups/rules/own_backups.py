@@ -13,8 +13,9 @@ from typing import NamedTuple
 
 from cluster.commands.stack_revisions import services_of_stack
 from cluster.errors import FailedPrecondition, NotFound
-from cluster.features.backups.rules import groups, lost_volumes, stack_runs
+from cluster.features.backups.rules import groups, lost_volumes, offers, stack_runs
 from cluster.features.backups.rules.groups import BackupSet
+from cluster.features.backups.rules.lost_sources import node_with_data
 from cluster.features.backups.rules.obstacles import lacking_with, shown_name
 from cluster.features.backups.rules.partial_runs import about_newer
 from cluster.features.backups.rules.restore_plan import (
@@ -31,7 +32,7 @@ from cluster.features.backups.rules.restore_plan import (
     parts_from,
 )
 from cluster.features.volumes.rules import why_not_on
-from cluster.locality.homes import home_node, homes_of
+from cluster.locality.homes import homes_of
 from cluster.locality.renewal import is_renewable
 from cluster.locality.restored import check_certain
 from cluster.locality.storage import Storage, storage_map
@@ -62,7 +63,7 @@ def plan_volumes(
         ClusterError: there is no such backup, or it cannot be restored now.
     """
     plan = joined([_plan_group(state, name, wanted, now) for name in names])
-    return plan._replace(notes=[*plan.notes, *_about_peers(state, plan)])
+    return with_rest(state, plan, now)
 
 
 def plan_stack(
@@ -136,10 +137,10 @@ def with_unchanged(state: ClusterState, plan: RestorePlan, stack: str) -> Restor
     return joined([plan, RestorePlan((), about_unchanged(state, plan, mounted))])
 
 
-def node_with_data(state: ClusterState, name: str) -> Node | None:
-    """Return the node that is ready and has the data of a volume; None if the volume is lost."""
-    node = home_node(state, name)
-    return node if node and node.has_volume(name) and node.status.state == "ready" else None
+def with_rest(state: ClusterState, plan: RestorePlan, now: Timestamp) -> RestorePlan:
+    """Return the plan for some volumes with notes on the data of their stack that it leaves out."""
+    rest = offers.about_rest(state, plan.targets, now)
+    return plan._replace(notes=[*plan.notes, *rest, *_about_peers(state, plan)])
 
 
 def _plan_group(
@@ -263,13 +264,12 @@ def _last_sets(
 
 
 def _about_peers(state: ClusterState, plan: RestorePlan) -> list[str]:
-    """Name the volumes that were backed up with those of a plan, and that it leaves out."""
+    """Name the live volumes that were backed up with those of a plan, and that it leaves out."""
     first = plan.parts[0]
     group = groups.group_of(state, first.volume)
     if group is None:
         return []
     homes = homes_of(state)
-    lost = []
     newer = []
     for peer in stack_runs.peers_of(state, group):
         name = peer.names[0]
@@ -279,18 +279,11 @@ def _about_peers(state: ClusterState, plan: RestorePlan) -> list[str]:
             continue
         if node_with_data(state, name):
             newer += list(peer.names)
-        else:
-            lost.append(name)
-    sentences = []
-    if lost:
-        sentences.append(
-            f"More volumes are lost: `stack backup restore {' '.join(lost)}` restores them."
-        )
-    if newer:
-        backups = (part.source.backup for part in plan.parts if isinstance(part.source, OnNode))
-        backup_id = max(backups, key=lambda backup: backup.same_since).id[:ID_CHARACTERS]
-        sentences.append(about_other_moment(newer, f"--stack {group.stack} --id {backup_id}"))
-    return sentences
+    backups = [part.source.backup for part in plan.parts if isinstance(part.source, OnNode)]
+    if not newer or not backups:
+        return []
+    backup_id = max(backups, key=lambda backup: backup.same_since).id[:ID_CHARACTERS]
+    return [about_other_moment(newer, f"--stack {group.stack} --id {backup_id}")]
 
 
 def _about_loss(state: ClusterState, chosen: BackupSet, target: Node, now: Timestamp) -> list[str]:

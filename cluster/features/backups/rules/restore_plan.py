@@ -78,12 +78,18 @@ USUAL_OPTIONS: Final = RestoreOptions()
 
 
 class RestorePlan(NamedTuple):
-    """Volumes that get other data, all or none. `notes` are sentences about their source."""
+    """Volumes that get other data, all or none.
+
+    Attributes:
+        notes: sentences about their source.
+        passed_over: the volumes whose newest backup is out of reach, and that get an older one.
+    """
 
     parts: Sequence[RestorePart]
     notes: Sequence[str] = ()
     options: RestoreOptions = USUAL_OPTIONS
     advises_undo: bool = True
+    passed_over: Sequence[str] = ()
 
     @property
     def targets(self) -> dict[str, Node]:

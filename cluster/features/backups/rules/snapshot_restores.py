@@ -8,9 +8,9 @@ from cluster.errors import FailedPrecondition, NotFound, Unavailable
 from cluster.features.backups.rules.anonymous import anonymous_with
 from cluster.features.backups.rules.groups import BackupGroup, volumes_in
 from cluster.features.backups.rules.health import max_age_ns
+from cluster.features.backups.rules.lost_sources import node_with_data
 from cluster.features.backups.rules.offsite import groups_with, labels_of
 from cluster.features.backups.rules.offsite_choice import choose
-from cluster.features.backups.rules.own_backups import node_with_data
 from cluster.features.backups.rules.restore_plan import (
     AtDestination,
     RestoreOptions,

@@ -39,7 +39,7 @@ from stack.engine_api.rollout_rules import (
     ServiceFacts,
     TaskFacts,
 )
-from stack.engine_api.task_errors import advice_for
+from stack.engine_api.task_errors import advice_for, without_offer
 
 _ENDS: Final = frozenset({TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED})
 
@@ -212,7 +212,8 @@ def _not_running(state: ClusterState, facts: ServiceFacts) -> Finding | None:
     if not culprits:  # it is starting
         return None
     last = culprits[-1]
-    text = f"{facts.filled} of {facts.wanted or 0} tasks run: {last.error or last.message}"
+    cause = without_offer(last.error) or last.message  # the stack has one finding with the offer
+    text = f"{facts.filled} of {facts.wanted or 0} tasks run: {cause}"
     severity: Severity = "note" if _names_held_volume(state, text) else "error"
     return _finding(state, facts, severity, text, _remedy(state, facts, last.error), culprits)
 

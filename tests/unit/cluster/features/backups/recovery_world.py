@@ -9,7 +9,7 @@ from unittest.mock import Mock
 from msgspec.structs import replace
 
 from cluster.features.backups.leader.control import BackupControl
-from cluster.features.backups.rules.lost_volumes import offer_for
+from cluster.features.backups.rules.offers import offer_for
 from cluster.features.backups.rules.own_backups import WantedBackup, plan_volumes
 from cluster.features.backups.rules.restore_plan import RestorePlan
 from cluster.features.volumes.leader.control import VolumeControl

@@ -9,7 +9,8 @@ from cluster.features.backups.findings import backup_findings
 from cluster.features.backups.leader.turns import silent
 from cluster.features.backups.rules import keepers, plans
 from cluster.features.backups.rules.health import healths
-from cluster.features.backups.rules.lost_volumes import choose_backups, offer_for
+from cluster.features.backups.rules.lost_volumes import choose_backups
+from cluster.features.backups.rules.offers import offer_for
 from cluster.model.volumes.offsite import Destination, Offsite, Saved
 from cluster.runtime.clock import SystemClock
 from stack.features.backups.output import backups_text
@@ -82,7 +83,8 @@ async def test_a_lost_node_takes_its_own_backups_along(lab: Lab) -> None:
     saved = {"data": Saved(at=now)}
     offsite = Offsite(destination=Destination(url="/mnt"), key="", line=now, keep={}, saved=saved)
     lab.store.put(replace(lab.store.view().cluster, offsite=offsite))
-    assert "restore --offsite data" in offer_for(lab.store.view(), "data", now).text
+    [service] = lab.store.view().services
+    assert "old, off-site, and lacks" in offer_for(lab.store.view(), service, now).text
 
 
 @needs_root

@@ -34,14 +34,17 @@ def _without_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_a_waiting_task_names_the_newest_backup_and_its_age_stays_right() -> None:
     world = World()
     world.keep("c", age_s=900)
-    offer = "; the newest backup is 4 minutes old, on b: `stack backup restore data` restores it)"
+    offer = (
+        "; the newest backup is 4 minutes old, on b, and lacks the writes since"
+        " 2023-11-14 22:09:10 UTC: `stack backup restore data` restores it)"
+    )
     assert world.reason.endswith(offer)
     assert world.schedule().wake_at == world.clock.now() + 50 * SECOND_NS
     world.clock.advance(3 * 3600)
     assert "is 3 hours old" in world.reason
 
 
-def test_the_doctor_names_the_backup_rather_than_an_earlier_failure() -> None:
+def test_the_doctor_names_the_lost_volume_rather_than_an_earlier_failure() -> None:
     world = World()
     now, old = world.clock.now(), world.old_task
     failed = replace(old.status, state=TaskState.FAILED, error="exit 1", timestamp=now)
@@ -49,7 +52,7 @@ def test_the_doctor_names_the_backup_rather_than_an_earlier_failure() -> None:
     world.store.put(ended)
     assert "exit 1" in next(service_findings(world.store.view(), now)).text
     world.store.put(*world.schedule().update)
-    assert "the newest backup is" in next(service_findings(world.store.view(), now)).text
+    assert "volume data is on a" in next(service_findings(world.store.view(), now)).text
 
 
 async def test_volumes_of_a_service_are_recovered_together_and_the_old_task_ends() -> None:

@@ -1,0 +1,206 @@
+"""Words the one next step for a stack whose volumes are lost; `lost_sources` sorts those.
+
+The *offer* has one command for all volumes that can come back, says which writes that loses, and
+names what it leaves out. The scheduler writes it into each task of the stack that waits, from where
+``stack status``, ``stack ps`` and the dashboard show it. The doctor and alerts get it as a finding.
+
+The command names each volume and never the stack, so it takes back nothing that is alive. An
+*owner* is a stack, or a service outside of stacks.
+"""
+
+from collections.abc import Collection, Iterator, Sequence
+from shlex import quote
+
+from cluster.errors import FailedPrecondition
+from cluster.features.backups.rules import groups
+from cluster.features.backups.rules.lost_sources import (
+    Losses,
+    Source,
+    is_awaited,
+    losses_of,
+    node_with_data,
+)
+from cluster.features.backups.rules.lost_volumes import (
+    TimedText,
+    age_of,
+    fails_over_after_s,
+    lost_with,
+    obstacle_on_keeper,
+)
+from cluster.features.backups.rules.obstacles import owner_name, shown_name
+from cluster.features.backups.rules.partial_runs import about_newer
+from cluster.locality.homes import home_node, homes_of
+from cluster.locality.place import DAY_NS
+from cluster.locality.storage import Storage, storage_map
+from cluster.model.messages.diagnosis import LOST_DATA, Finding, finding
+from cluster.model.services.cron import exact_time
+from cluster.model.services.service import Service
+from cluster.model.stack import stack_of
+from cluster.model.units import Timestamp
+from cluster.store.state import ClusterState
+from stack.engine_api.phrases import FAILS_OVER_AFTER, RESTORE_COMMAND
+from stack.engine_api.task_errors import as_sentence
+
+
+def offer_for(state: ClusterState, service: Service, now: Timestamp) -> TimedText | None:
+    """Return the offer for the owner of a service; None if it could only say to begin empty."""
+    losses = losses_of(state, _services_with(state, service), now)
+    has_backups = any(_unusable(state, storage) for storage in losses.missing)
+    if not (losses.sources or losses.beside_live or losses.of_members or has_backups):
+        return None
+    moments = (source.taken_at for source in (*losses.sources, *losses.beside_live))
+    until = min((age_of(at, now).until for at in moments), default=Timestamp(now + DAY_NS))
+    return TimedText(_text_of(state, losses, now), until)
+
+
+def offer_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
+    """Yield an error for each owner that is meant to run, and has lost volumes with backups."""
+    storages = storage_map(state)
+    waiting: dict[str, Service] = {}
+    nodes: dict[str, set[str]] = {}
+    for name, home in homes_of(state).items():
+        if not is_awaited(state, name):
+            continue
+        for service in storages.group_of(Storage("volume", name)).services:
+            if not service.spec.is_stopped:
+                waiting.setdefault(owner_name(service), service)
+                nodes.setdefault(owner_name(service), set()).add(home.node_name)
+    for owner, service in waiting.items():
+        offer = offer_for(state, service, now)
+        if offer is not None and RESTORE_COMMAND.is_in(offer.text):
+            text = f"{owner} waits for lost data: it was on {', '.join(sorted(nodes[owner]))}"
+            yield finding("error", "services", None, text, offer.text, f"{LOST_DATA}{owner}")
+
+
+def about_rest(state: ClusterState, restored: Collection[str], now: Timestamp) -> list[str]:
+    """Say what the owners of some volumes still lack when those are restored, if anything."""
+    storages = storage_map(state)
+    users = (storages.group_of(Storage("volume", name)).services for name in restored)
+    owners = {owner_name(service): service for services in users for service in services}
+    sentences = []
+    for owner, service in owners.items():
+        losses = losses_of(state, _services_with(state, service), now, restored)
+        if text := _text_of(state, losses, now):
+            sentences.append(f"More data of {owner} is lost. {as_sentence(text)}")
+    return sentences
+
+
+def about_newer_source(state: ClusterState, source: Source) -> str:
+    """Say why a source is not the newest backup of its volumes; "" if it is."""
+    newer = source.newer
+    if newer is None:
+        return ""
+    return (
+        f"a newer backup of {', '.join(newer.names)}, of {exact_time(newer.taken_at)}, is on"
+        f" {newer.node.shown_name}, {obstacle_on_keeper(state, newer)}"
+    )
+
+
+def _services_with(state: ClusterState, service: Service) -> Sequence[Service]:
+    stack = stack_of(service.spec.labels)
+    return list(state.services.find("stack", stack)) if stack else [service]
+
+
+def _text_of(state: ClusterState, losses: Losses, now: Timestamp) -> str:
+    """Join the clauses of an offer. The first has the command, and is all that an alert quotes."""
+    rest = [about_newer_source(state, source) for source in losses.sources if source.newer]
+    rest += (_about_beside_live(state, source, now) for source in losses.beside_live)
+    rest += (_about_member(name) for name in losses.of_members)
+    rest += (_about_missing(state, storage) for storage in losses.missing)
+    if not losses.sources:
+        return "; ".join(rest)
+    command = _about_command(state, losses.sources, now)
+    limits_s, troubles = _failovers(state, losses.sources)
+    if len(limits_s) == len(losses.sources) and not rest:
+        return f"{command}{FAILS_OVER_AFTER}{max(limits_s.values())}s"
+    automatic = (f"{name} fails over after {limit_s}s" for name, limit_s in limits_s.items())
+    return "; ".join((command, *rest, *automatic, *troubles))
+
+
+def _about_command(state: ClusterState, sources: Sequence[Source], now: Timestamp) -> str:
+    names = sorted({name for source in sources for name in source.names})
+    on_nodes = [source.on_node for source in sources if source.on_node is not None]
+    places = []
+    if on_nodes:
+        places.append(f"on {', '.join(sorted({kept.node.shown_name for kept in on_nodes}))}")
+    if len(on_nodes) < len(sources):
+        places.append("off-site")
+    oldest = min(source.taken_at for source in sources)
+    age = age_of(oldest, now).text
+    which = "backup"
+    if any(source.newer for source in sources):
+        which = "usable backup"
+    elif any(about_newer(state, kept) for kept in on_nodes):
+        which = "backup with the service's other volumes"
+    if len({source.taken_at for source in sources}) > 1:
+        age = f"up to {age}"
+    return (
+        f"the newest {which} is {age} old, {' and '.join(places)}, and lacks the writes since"
+        f" {exact_time(oldest)}: {RESTORE_COMMAND}{' '.join(names)}` restores it"
+    )
+
+
+def _about_beside_live(state: ClusterState, source: Source, now: Timestamp) -> str:
+    live = [name for name in source.names if node_with_data(state, name)]
+    lost = [name for name in source.names if name not in live]
+    return (
+        f"the newest backup of {', '.join(lost)} is {age_of(source.taken_at, now).text} old, and"
+        f" also takes back {', '.join(live)}, which is not lost:"
+        f" {RESTORE_COMMAND}{' '.join(lost)}` restores them together"
+    )
+
+
+def _about_member(name: str) -> str:
+    return (
+        f"volume {name} must not go back to a backup, as other members replicate it: bring its"
+        f" node back, or let it begin empty and join them again with `stack volume use {name} NODE`"
+    )
+
+
+def _about_missing(state: ClusterState, storage: Storage) -> str:
+    name = storage.name
+    if kept := _unusable(state, storage):
+        return (
+            f"the newest backup of volume {name} is on {kept.node.shown_name},"
+            f" {obstacle_on_keeper(state, kept)}: see `stack backup ls {name}`"
+        )
+    use = f"`stack volume use {quote(name)} NODE`"
+    way_out = f"begin without its data with {use}"
+    if storage.kind == "path":
+        way_out = f"put its files on another node, and run {use}"
+    return f"{shown_name(state, storage)} has no backup, and its services wait: {way_out}"
+
+
+def _unusable(state: ClusterState, storage: Storage) -> groups.BackupSet | None:
+    """Return the newest backups of a lost volume that cannot be restored now, if it has such."""
+    if storage.kind != "volume":
+        return None
+    sets = groups.restorable_sets(state, lost_with(state, storage.name))
+    own = (kept for kept in sets if storage.name in kept.names)
+    return next((kept for kept in own if obstacle_on_keeper(state, kept)), None)
+
+
+def _failovers(state: ClusterState, sources: Sequence[Source]) -> tuple[dict[str, int], list[str]]:
+    """Return the delay of each source that is restored automatically, and why others are not."""
+    limits_s = {}
+    troubles = []
+    for source in sources:
+        if source.on_node is None or source.newer is not None:
+            continue  # a failover takes only the newest backup on a node
+        for name in source.names:
+            node = home_node(state, name)
+            if node is not None and node.status.state == "ready":  # the volume has vanished there
+                continue
+            try:
+                limit_s = fails_over_after_s(state, name)
+            except FailedPrecondition as reason:
+                troubles.append(f"there is no automatic failover, as {reason}")
+                break
+            if not limit_s:
+                continue
+            if error := homes_of(state)[name].failover_error:
+                troubles.append(f"automatic failover failed, and is retried: {error}")
+            else:
+                limits_s[name] = limit_s
+            break
+    return limits_s, list(dict.fromkeys(troubles))
