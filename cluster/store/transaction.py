@@ -171,8 +171,8 @@ class Transaction:
     def _is_of_new_stack(self, service: Service) -> bool:
         """Whether no file of a service's stack can have declined backups unrecorded."""
         stack = stack_of(service.spec.labels)
-        services = self.state.services.find("stack", stack) if stack else ()
-        return not services or any(one.has_default_backups for one in services)
+        other = next(iter(self.state.services.each("stack", stack)), None) if stack else None
+        return other is None or other.has_default_backups
 
     def _stored(self, item: StoredObject) -> Any:
         found = self.state.table_of(item).get(item.id)

@@ -130,9 +130,7 @@ def _backup_policy(reader: Reader, defaults: BackupPolicy) -> BackupPolicy:
     is_off_on_purpose = "backups" in given or only_turns_offsite_off
     if given and not with_defaults(policy, given, defaults).is_wanted and not is_off_on_purpose:
         first = next(key for member, key in given.items() if member != "offsite")
-        raise reader.fail(
-            first, "does not change the default backups: add backups: 1, or offsite: true"
-        )
+        raise reader.fail(first, "has no effect on the default backups: add backups: 1 beside it")
     return policy
 
 

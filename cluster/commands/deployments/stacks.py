@@ -211,7 +211,7 @@ def deploy_stack(
         with attempt("service", one.spec.name):
             tx.admit(one.spec, leaving)
     if wanted.no_failover is not None:
-        _begin_default_backups(tx, name, wanted.named or ())
+        _begin_default_backups(tx, name)
     pruned = {one.spec.name for one in unnamed} if wanted.prunes else set()
     change = ServiceChange(
         before,
@@ -260,10 +260,10 @@ def _end_request(tx: Transaction, name: str, wanted: Deployment) -> None:
         release_lease(tx, name, wanted.lease)
 
 
-def _begin_default_backups(tx: Transaction, name: str, named: Collection[str]) -> None:
-    """Give the services in the files the default, also those that have not changed."""
+def _begin_default_backups(tx: Transaction, name: str) -> None:
+    """Give all services of a stack the default, also those that have not changed."""
     for service in tx.state.services.find("stack", name):
-        if service.spec.name in named and not service.has_default_backups:
+        if not service.has_default_backups:
             tx.update(replace(service, has_default_backups=True))
 
 

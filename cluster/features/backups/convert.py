@@ -166,6 +166,8 @@ def _lacks_anonymous(state: ClusterState, node: Node, backup: VolumeBackup) -> b
 def add_backups(page: MetricsPage, state: ClusterState) -> None:
     """Add the metrics of the volumes that ask for backups."""
     for health in healths(state):
+        if health.is_alone:  # one node is no fault, so no alert rule may fire for it
+            continue
         taken_at = health.sets[0].taken_at if health.sets else 0
         missing = max(0, health.group.backups - len(health.sets))
         page.add(of_managers.BACKUP_TIME, taken_at // SECOND_NS, health.name)

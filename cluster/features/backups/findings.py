@@ -6,10 +6,16 @@ of a node would cost.
 A volume is *in doubt* if a restored cluster cannot know where its newest data is.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
-from cluster.features.backups.loss_findings import left_findings, loss_findings
+from cluster.features.backups.loss_findings import (
+    MOST_NAMED,
+    left_findings,
+    loss_findings,
+    plain_name,
+)
+from cluster.features.backups.rules.fitting_nodes import is_alone
 from cluster.features.backups.rules.groups import (
     backed_up_names,
     backup_sets,
@@ -23,7 +29,7 @@ from cluster.features.backups.rules.health import (
     offsite_statuses,
 )
 from cluster.features.backups.rules.held_moments import backup_before
-from cluster.features.backups.rules.keepers import is_alone, lack_of_nodes, targets
+from cluster.features.backups.rules.keepers import lack_of_nodes, targets
 from cluster.features.backups.rules.lost_volumes import age_of
 from cluster.features.backups.rules.offsite import PAUSED, saved_of
 from cluster.features.backups.rules.pins import pins_of_backup
@@ -53,6 +59,7 @@ from cluster.orchestrator.outdated_tasks import present_tasks
 from cluster.orchestrator.restart_policy import ended_by_itself, policy_of
 from cluster.store.state import ClusterState
 from stack.engine_api.backup_policy import ID_CHARACTERS
+from stack.engine_api.wording import name_some
 
 _OFFSITE_SETBACK_NS: Final = 7 * 24 * 3600 * SECOND_NS
 """The state does not show whether a user has deleted a snapshot, so its warning ends by itself."""
@@ -67,9 +74,11 @@ def backup_findings(
     """
     relayed: dict[NodeId, Node] = {}
     lacked_room = room_warnings(state, now)
-    for health in healths(state):
+    every = list(healths(state))
+    yield from _without_other_node(state, [health for health in every if health.is_alone])
+    for health in every:
         name = health.name
-        if trouble := health.trouble(now):
+        if not health.is_alone and (trouble := health.trouble(now)):
             yield _trouble_finding(state, health, trouble, delay_of(name), now)
         for warning in (shrink_warning(state, health.group, name), lacked_room.get(name)):
             if warning is not None:
@@ -146,6 +155,25 @@ def _trouble_finding(
     )
 
 
+def _without_other_node(state: ClusterState, alone: Sequence[Health]) -> Iterator[Finding]:
+    """Describe the volumes of the default that are backed up neither on a node nor off-site."""
+    bare = [health for health in alone if not health.group.members[health.name].policy.offsite]
+    if bare and len(state.nodes) == 1:  # as under Compose, and so no fault
+        names = name_some((plain_name(state, health.name) for health in bare), MOST_NAMED)
+        text = f"no backup would survive the loss of this node: {names}"
+        remedy = "add a node, or set a destination with `stack backup offsite set`"
+        yield finding("note", "volumes", None, text, remedy)
+        return
+    for health in bare:
+        text = f"volume {health.name} has no backup, as no other node may keep one"
+        remedy = (
+            "default backups go to a node that meets the service's constraints, and only to a"
+            " manager if those name one host: add such a node, set a destination with"
+            " `stack backup offsite set`, or write `backups: 1` or `backups: 0` in its x-stack"
+        )
+        yield finding("warning", "volumes", health.home, text, remedy, health.name)
+
+
 def _alone_finding(health: Health, text: str, source: Node) -> Finding:
     """Describe a volume whose backups no other node could keep; off-site ones make up for that."""
     remedy = "add a node that meets the service's constraints"
@@ -167,6 +195,8 @@ def _remedy(state: ClusterState, health: Health, delay: str) -> str:
             return error or lack_of_nodes(health.group, possible)
     if error or delay:
         return "; ".join(filter(None, (error, delay)))
+    if health.group.is_default:
+        return "wait until its node is ready and a backup has arrived, or raise `stack backup rate`"
     return (
         "wait until its node is ready and a backup has arrived; for a large volume raise"
         " x-stack.every, or `stack backup rate`"

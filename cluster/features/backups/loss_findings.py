@@ -1,7 +1,7 @@
 """Tells the doctor which data the loss of a node would cost, and which data a loss has left behind.
 
-`rules.obstacles` finds what would keep services waiting. That is a warning for a stack that has
-backups, because its user relies on them, and a note for any other stack.
+`rules.obstacles` finds what would keep services waiting. That is a warning for a stack whose file
+asks for backups, because its user relies on them, and a note for any other stack.
 
 When services go on without a volume, its node *sets it aside*: it keeps the data under another
 name. An *owner* is a stack, or a service outside of stacks.
@@ -12,18 +12,15 @@ from typing import Final
 
 from cluster.features.backups.failover_findings import costs_in
 from cluster.features.backups.rules.anonymous import holds_no_data, reported_anonymous
-from cluster.features.backups.rules.groups import group_of
+from cluster.features.backups.rules.groups import unrecorded_volumes
 from cluster.features.backups.rules.obstacles import (
     Obstacle,
-    backup_key,
     obstacles,
     owner_name,
     owners_with_backups,
     shown_name,
-    stack_backup_advice,
 )
 from cluster.features.volumes.asides import kept_until
-from cluster.locality.caches import is_cache
 from cluster.locality.homes import homes_of, left_volumes
 from cluster.locality.old_copies import is_old_copy
 from cluster.locality.renewal import is_dispensable
@@ -32,7 +29,7 @@ from cluster.model.ids import NodeId
 from cluster.model.messages.diagnosis import Finding, finding
 from cluster.model.nodes.node import Node
 from cluster.model.services.cron import time_text
-from cluster.model.tasks.volume_mounts import mounts_of, volumes_of_service
+from cluster.model.tasks.volume_mounts import mounts_of
 from cluster.model.volumes.volume import NodeVolume
 from cluster.model.volumes.volume_recovery import ASIDE_LABEL
 from cluster.store.state import ClusterState
@@ -40,7 +37,7 @@ from stack.engine_api.anonymous_volumes import SERVICE_LABEL, TARGET_LABEL, is_a
 from stack.engine_api.host_paths import normal_path
 from stack.engine_api.wording import name_some
 
-_MOST_NAMED: Final = 5  # in one finding; the others are counted
+MOST_NAMED: Final = 5  # in one finding; the others are counted
 _TOPIC_CHARACTERS: Final = 200  # alerts store the topic of each open problem
 
 
@@ -79,26 +76,32 @@ def left_findings(state: ClusterState) -> Iterator[Finding]:
             yield from _aside(state, node, anonymous, {cost.aside for cost in costs})
         elif untold := [volume for volume in waiting if (volume.name, node.id) not in awaited]:
             names = (
-                anonymous.get(volume.name) or _plain_name(state, volume.name) for volume in untold
+                anonymous.get(volume.name) or plain_name(state, volume.name) for volume in untold
             )
             text = (
                 "services went on without data that is on this node:"
-                f" {name_some(sorted(names), _MOST_NAMED)}"
+                f" {name_some(sorted(names), MOST_NAMED)}"
             )
             yield finding("note", "volumes", node, text, "it is set aside when the node is back")
 
 
 def _without_backups(state: ClusterState, needed: Set[str], warned: Set[str]) -> Iterator[Finding]:
-    """Yield one note for the `needed` volumes without backups, except those of `warned` owners."""
-    volumes = homes_of(state).keys() & needed
-    for service in state.services:
-        if owner_name(service) in warned:
-            volumes.difference_update(volumes_of_service(service))
-    bare = (name for name in volumes if not group_of(state, name) and not is_cache(state, name))
-    names = sorted(_plain_name(state, name) for name in bare)
-    if names:
-        text = f"volumes without a backup are lost with their node: {name_some(names, _MOST_NAMED)}"
-        yield finding("note", "volumes", None, text, stack_backup_advice(state))
+    """Yield the owners that still lack the default backups, except the `warned` ones."""
+    by_owner: dict[str, list[str]] = {}
+    for name, service in sorted(unrecorded_volumes(state).items()):
+        if name in needed and name in homes_of(state) and owner_name(service) not in warned:
+            by_owner.setdefault(owner_name(service), []).append(plain_name(state, name))
+    for owner, names in by_owner.items():
+        text = (
+            f"{owner} was deployed before backups were the default, and has none of"
+            f" {name_some(names, MOST_NAMED)}"
+        )
+        remedy = (
+            "deploy it again with `stack` 0.8.0 or newer, which restarts nothing; write"
+            " `backups: 0` in the x-stack of each volume that needs none"
+        )
+        topic = f"default backups of {owner}"[:_TOPIC_CHARACTERS]
+        yield finding("warning", "volumes", None, text, remedy, topic)
 
 
 def _notes(found: Sequence[Obstacle]) -> Iterator[Finding]:
@@ -116,7 +119,7 @@ def _notes(found: Sequence[Obstacle]) -> Iterator[Finding]:
     for kind, headline in headlines.items():
         if of_kind := [obstacle for obstacle in found if obstacle.kind == kind]:
             places = (f"{obstacle.name} on {obstacle.node.shown_name}" for obstacle in of_kind)
-            text = f"{headline}: {name_some(dict.fromkeys(places), _MOST_NAMED)}"
+            text = f"{headline}: {name_some(dict.fromkeys(places), MOST_NAMED)}"
             yield finding("note", "volumes", None, text, of_kind[0].remedy)
 
 
@@ -137,11 +140,11 @@ def _unbound_anonymous(state: ClusterState) -> Iterator[Finding]:
             if not is_kept and target not in hidden and (volume.name, node.id) not in left:
                 places.add((service.spec.name, target))
     if places:
-        names = name_some((f"{target} of {name}" for name, target in sorted(places)), _MOST_NAMED)
+        names = name_some((f"{target} of {name}" for name, target in sorted(places)), MOST_NAMED)
         text = (
             f"services would start without their anonymous volumes if their node is lost: {names}"
         )
-        remedy = f"if the data matters, mount a named volume there, with {backup_key(state)}"
+        remedy = "if the data matters, mount a named volume there"
         yield finding("note", "volumes", None, text, remedy)
 
 
@@ -169,7 +172,7 @@ def _aside(
             of_anonymous.append(f"{anonymous[former]} in {volume.name}")
             continue
         text = (
-            f"volume {volume.name} was set aside: it has what {_plain_name(state, former)} held on"
+            f"volume {volume.name} was set aside: it has what {plain_name(state, former)} held on"
             " this node before other data took its place"
         )
         remedy = f"save what you need of it, then: stack volume rm {volume.name}"
@@ -178,7 +181,7 @@ def _aside(
             remedy = f"`stack volume rm {volume.name}` forgets it, and leaves the files there"
         yield finding("warning", "volumes", node, text, remedy)
     if of_anonymous:
-        names = name_some(sorted(of_anonymous), _MOST_NAMED)
+        names = name_some(sorted(of_anonymous), MOST_NAMED)
         text = f"anonymous volumes were set aside when their services left this node: {names}"
         remedy = "save what you need with `stack volume save`, then remove them: stack volume rm"
         yield finding("warning", "volumes", node, text, remedy)
@@ -200,7 +203,7 @@ def _anonymous_places(state: ClusterState) -> dict[str, str]:
     }
 
 
-def _plain_name(state: ClusterState, volume: str) -> str:
+def plain_name(state: ClusterState, volume: str) -> str:
     """Return a volume's name for users, as in "./data (NAME)" if it is a path of a project."""
     storage = Storage("volume", volume)
     shown = shown_name(state, storage)

@@ -204,9 +204,8 @@ class BackupRuns:
             lacks_nodes = not keepers.has_targets(state, group)
             error = errors[group.names]
             noted = error
-            if (
-                lacks_nodes and not error
-            ):  # a backup on the volumes' own node does not end that lack
+            # A backup on the volumes' own node does not end that lack.
+            if lacks_nodes and not error and not group.is_default:
                 noted = keepers.lack_of_nodes(group, 0)
             with contextlib.suppress(Unavailable, FailedPrecondition):  # the next run tries again
                 await self._store.update(partial(plans.note_error, group=group, error=noted))

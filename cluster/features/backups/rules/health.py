@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from cluster.errors import FailedPrecondition
 from cluster.features.backups.rules import offsite
 from cluster.features.backups.rules.anonymous import anonymous_with
+from cluster.features.backups.rules.fitting_nodes import is_alone
 from cluster.features.backups.rules.groups import (
     BackupGroup,
     BackupSet,
@@ -25,7 +26,7 @@ from cluster.features.backups.rules.groups import (
     volumes_in,
 )
 from cluster.features.backups.rules.partial_runs import is_ahead
-from cluster.locality.homes import homes_of
+from cluster.locality.homes import home_node, homes_of
 from cluster.model.ids import NodeId
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volumes.offsite import CLUSTER, Offsite, Saved
@@ -36,6 +37,7 @@ MISSED_RUNS: Final = 2
 GRACE_NS: Final = 60 * SECOND_NS
 """A backup is too old when `MISSED_RUNS` more should have been made, and this time has passed."""
 
+ALONE: Final = "has no other node for its backups"
 INCOMPLETE: Final = "has incomplete backups"
 PARTIAL: Final = "was last backed up without other volumes of its service"
 _NOT_SAVED: Final = "was not backed up off-site last time"
@@ -53,6 +55,8 @@ class Health(NamedTuple):
     own_sets: list[BackupSet]
     gap: str  # see `gap_in`
     is_partial: bool = False  # its newest backup is of a run that lacks others of its group
+    is_alone: bool = False  # it has the default policy, and no other node may keep a backup
+    grown_at: int = 0  # when the newest node has joined the cluster
 
     @property
     def max_age_ns(self) -> int:
@@ -62,6 +66,8 @@ class Health(NamedTuple):
     def trouble(self, now: Timestamp) -> str:
         """Return what is wrong, as the words that follow the volume's name; "" if nothing is."""
         fresh = [backups for backups in self.sets if now - backups.taken_at <= self.max_age_ns]
+        if self.is_alone:
+            return ALONE
         if self.is_partial:
             return PARTIAL
         if self.sets and not fresh:
@@ -69,7 +75,11 @@ class Health(NamedTuple):
         # Missing backups are no trouble just after the service or the volume's data has changed.
         service = self.group.members[self.name].service
         changed_at = max(service.meta.updated_at, self.home.generation)
-        is_under_way = not self.home.backup_error and now - changed_at <= GRACE_NS
+        grace_ns = GRACE_NS
+        if self.group.is_default:  # nobody has asked, so the first copy may take its time
+            changed_at = max(changed_at, self.grown_at)
+            grace_ns = self.max_age_ns
+        is_under_way = not self.home.backup_error and now - changed_at <= grace_ns
         if len(fresh) < self.group.backups and not is_under_way:
             if not fresh and self.own_sets:
                 return "has backups only on its own node"
@@ -96,17 +106,21 @@ def max_age_ns(group: BackupGroup) -> int:
 
 def healths(state: ClusterState) -> Iterator[Health]:
     """Yield the volumes that have data and ask for backups on other nodes."""
+    grown_at = max((node.meta.created_at for node in state.nodes), default=0)
     for whole_group in groups_of(state):
         group = with_data(state, whole_group)
         if group.names and group.backups:
             sets = good_sets(state, group)
             own = own_sets(state, group)
+            source = home_node(state, group.names[0])
+            lacks_nodes = group.is_default and source is not None and is_alone(state, group, source)
             for name in group.names:
                 home = homes_of(state)[name]
                 is_partial = bool(home.backup_error) and is_ahead(
                     state, group, name, last_backup_at
                 )
-                yield Health(name, group, home, sets, own, gap_in(state, name), is_partial)
+                gap = gap_in(state, name)
+                yield Health(name, group, home, sets, own, gap, is_partial, lacks_nodes, grown_at)
 
 
 def is_untested(state: ClusterState, health: Health) -> bool:
@@ -129,8 +143,7 @@ def backed_up_group(state: ClusterState, name: str) -> BackupGroup:
     if group is None or not group.backups:
         raise FailedPrecondition(
             f"volume {name} gets no backups on nodes",
-            "add `x-stack: {volumes: {backups: 1}}` at the top of the compose file, or"
-            " `x-stack: {backups: 1}` to this volume",
+            "add `x-stack: {backups: 1}` to it in the compose file",
         )
     if name not in with_data(state, group).members:
         raise FailedPrecondition(f"no task has used volume {name} yet")

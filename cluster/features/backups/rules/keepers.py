@@ -16,15 +16,13 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.errors import ClusterError, DiskFull
-from cluster.features.backups.rules.default_policy import is_tied_to_one_node, names_one_node
+from cluster.features.backups.rules.fitting_nodes import fitting_nodes, is_alone
 from cluster.features.backups.rules.groups import BackupGroup
 from cluster.features.backups.rules.memory import is_too_small, limits_with, size_class
 from cluster.features.backups.rules.partial_runs import ready_home
 from cluster.features.backups.rules.retention import current_on
 from cluster.locality.homes import home_node, homes_of, set_home
-from cluster.locality.storage import Storage, storage_map
 from cluster.model.ids import NodeId
-from cluster.model.nodes.constraint import node_fits
 from cluster.model.nodes.node import Node
 from cluster.model.volumes.volume import (
     VolumeBackup,
@@ -77,7 +75,7 @@ def targets(state: ClusterState, group: BackupGroup, source: Node) -> list[Node]
             node.id,
         )
 
-    others = _fitting_nodes(state, group, source)
+    others = fitting_nodes(state, group, source)
     able = (node for node in others if node.accepts_tasks)
     return sorted(able, key=rank)
 
@@ -91,29 +89,6 @@ def has_targets(state: ClusterState, group: BackupGroup) -> bool:
 def requested_targets(state: ClusterState, group: BackupGroup, source: Node) -> list[Node]:
     """Return the nodes for a backup that was asked for: the `targets`, or `source` if alone."""
     return [source] if is_alone(state, group, source) else targets(state, group, source)
-
-
-def is_alone(state: ClusterState, group: BackupGroup, source: Node) -> bool:
-    """Whether no other node could keep backups, even if all were ready and active."""
-    return not _fitting_nodes(state, group, source)
-
-
-def _fitting_nodes(state: ClusterState, group: BackupGroup, source: Node) -> list[Node]:
-    """Return the other nodes that meet the constraints of all services that need the volumes.
-
-    Constraints that name a single node are ignored, as no other node could meet them. But they may
-    be about trust, so default backups then go only to managers, which can read everything anyway.
-    """
-    services = storage_map(state).group_of(Storage("volume", group.names[0])).services
-    asking = (desired.service for desired in group.members.values())
-    placements = filter(
-        None, (service.spec.task_template.placement for service in (*services, *asking))
-    )
-    written = (text for placement in placements for text in placement.constraints)
-    constraints = [text for text in written if not names_one_node(text)]
-    if group.is_default and is_tied_to_one_node(services):
-        constraints.append("node.role == manager")
-    return [node for node in state.nodes if node.id != source.id and node_fits(constraints, node)]
 
 
 def lack_of_nodes(group: BackupGroup, found: int) -> str:

@@ -160,15 +160,6 @@ def backup_key(state: ClusterState) -> str:
     return "x-stack: {backups: 1}" if len(state.nodes) > 1 else "x-stack: {offsite: true}"
 
 
-def stack_backup_advice(state: ClusterState) -> str:
-    """Return how all volumes of a stack get backups in this cluster."""
-    setting = "backups: 1" if len(state.nodes) > 1 else "offsite: true"
-    return (
-        f"add `x-stack: {{volumes: {{{setting}}}}}` at the top of the compose file;"
-        f" an external volume needs its own `{backup_key(state)}`"
-    )
-
-
 # -- storage ---------------------------------------------------------------------------------
 
 
@@ -229,8 +220,8 @@ def _advice(
         return "project path", "run `stack deploy --convert-mounts` in the project's directory"
     if storage.kind == "path":
         return "host path", (
-            f"keep the data in a named volume with `{key}`; if every node has the same files there,"
-            " add `x-stack: {same_on_all_nodes: true}` to the mount"
+            "keep the data in a named volume; if every node has the same files there, add"
+            " `x-stack: {same_on_all_nodes: true}` to the mount"
         )
     if storage.name not in anonymous:
         return "volume", _where_to_add(state, group, storage)

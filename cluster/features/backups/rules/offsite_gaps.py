@@ -88,5 +88,6 @@ def _gap_of(state: ClusterState, group: StorageGroup, name: str, stack: str) -> 
     is_wanted = any(policy_of(use.mount).is_wanted for use in written)
     if not is_wanted and all(is_cache(state, use.storage.name) for use in written):
         return OffsiteGap(name, stack, "disposable")
-    is_declined = any(policy_of(use.mount).offsite is False for use in own)
+    policies = [policy_of(use.mount) for use in own]
+    is_declined = any(policy.offsite is False or policy.is_off for policy in policies)
     return OffsiteGap(name, stack, "declined" if is_declined else "forgotten")

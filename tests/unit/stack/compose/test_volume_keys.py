@@ -33,7 +33,7 @@ def test_the_keys_give_the_label_with_its_stored_words() -> None:
 @pytest.mark.parametrize(
     ("line", "words"),
     [
-        ("failover_after: 1m", "has no effect without backups"),
+        ("failover_after: 1m", "has no effect on the default backups"),
         ("backups: many", ""),
         ("backup: 1", "unknown; there are scratch, shared, backups, offsite, every"),
     ],
