@@ -10,8 +10,6 @@ from typing import Final
 
 import msgspec
 
-from stack.engine_api.volume_markers import RECORD_FILE as RECORD_FILE  # noqa: PLC0414
-
 SAME_PATHS_LABEL: Final = "com.stackyard.same-paths"
 """On a service: a JSON list of the sources of its bind mounts that are the same on all nodes."""
 

@@ -118,7 +118,14 @@ def _left(name: str, meaning: str) -> Marker:
 
 MARKERS: Final = (
     _with_data(RECORD_ATTRIBUTE, "the record of the project's delivered files", Place.ATTRIBUTE),
-    _with_data(RECORD_ID_ATTRIBUTE, "the ID of such a record beside the data", Place.ATTRIBUTE),
+    Marker(
+        name=RECORD_ID_ATTRIBUTE,
+        meaning="the ID of such a record beside the data, until that record moves inside",
+        place=Place.ATTRIBUTE,
+        move=Fate.DELETED,
+        backup=Fate.FOLLOWS,
+        restore=Fate.DELETED,
+    ),
     _with_data(HOST_NAME_PREFIX, "the host name of a replica that writes here", Place.ATTRIBUTE),
     _with_data(FIRST_START_PREFIX, "a container is setting this directory up", Place.ATTRIBUTE),
     _with_data(RECORD_FILE, "the record of delivered files on its way", Place.INSIDE),
@@ -126,7 +133,7 @@ MARKERS: Final = (
     _with_data(NEW_DELIVERY, "the files of a delivery before they are renamed", Place.INSIDE),
     _left(OUTDATED_FILES, "the files that the directory had as the data"),
     _left(OUTDATED_NOTE, "the note which says that the directory is outdated"),
-    _with_data(RECORD_PREFIX, "a large record of delivered files", Place.BESIDE),
+    _with_data(RECORD_PREFIX, "a large record; it travels as RECORD_FILE", Place.BESIDE),
     Marker(name=DIRECTORY_RECORD_PREFIX, meaning="that record for a directory of the host"),
     Marker(
         name=PENDING_DUMP,
@@ -149,7 +156,7 @@ MARKERS: Final = (
     _work(READY_PREFIX, "both versions of the data until a restore is decided"),
     Marker(
         name=KEPT_PREFIX,
-        meaning="data that was set aside on this disk",
+        meaning="data that was set aside on this disk; without an ID, the sign of a link to it",
         removal=Fate.REFUSES,
         is_work=True,
     ),

@@ -15,8 +15,9 @@ from cluster.engine.volume_directory import mark_of
 from cluster.features.volumes.node.files import room_at
 from cluster.features.volumes.node.handlers import clean_up
 from cluster.features.volumes.node.local_volumes import LocalVolumes
-from cluster.features.volumes.node.mirror import MIRROR_PREFIX, Mirror
+from cluster.features.volumes.node.mirror import Mirror
 from cluster.features.volumes.node.pending_dumps import check_restored
+from stack.engine_api.volume_markers import LASTING_MIRROR
 
 _EXPIRE_EVERY_S: Final = 60  # an unused mirror costs only disk space meanwhile
 
@@ -60,7 +61,7 @@ class LastingMirrors:
                 await self._remove(name)
             if name not in self._mirrors:
                 await make_room(root)
-                directory = root.with_name(f"{MIRROR_PREFIX}lasting")
+                directory = root.with_name(LASTING_MIRROR)
                 self._mirrors[name] = Mirror(root, directory, notes_changes=False)
             try:
                 yield self._mirrors[name]

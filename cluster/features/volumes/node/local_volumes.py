@@ -21,7 +21,6 @@ from cluster.features.volumes.node.files import (
 )
 from cluster.model.volumes.volume import is_own
 from stack.engine_api.volume_markers import HOLDER_SUFFIX
-from stack.engine_api.volume_markers import STAGED_PREFIX as STAGED_PREFIX  # noqa: PLC0414
 from stack.engine_api.well_known import TASK_ID_LABEL
 
 RETRY_S: Final = 1.0

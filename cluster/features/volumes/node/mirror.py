@@ -36,7 +36,7 @@ from cluster.features.volumes.node.confinement import check_mounts, closed_direc
 from cluster.features.volumes.node.file_contents import FileUpdate, Maps, clone, write_all
 from cluster.model.units import SECOND_NS
 from cluster.system.durable_files import closing_descriptor
-from stack.engine_api.host_paths import RECORD_FILE
+from stack.engine_api.volume_markers import RECORD_FILE
 
 _CHUNK_BYTES: Final = 1024 * 1024
 _STAT_BLOCK_BYTES: Final = 512
@@ -46,9 +46,6 @@ LARGE_BYTES: Final = 1024 * 1024
 
 SLOW_READING_BYTES: Final = 256 * 1024 * 1024
 """Comparing so much takes a tenth of a second or more."""
-
-MIRROR_PREFIX: Final = ".stackyard-mirror-"
-"""Begins the name of a mirror's directory, beside the volume's data."""
 
 RECENT_NS: Final = 5 * SECOND_NS
 """A file that changed so shortly before it was read is read again by the next update.

@@ -35,13 +35,12 @@ from cluster.features.volumes.node.handlers import (
 )
 from cluster.features.volumes.node.lasting_mirrors import LastingMirrors
 from cluster.features.volumes.node.local_volumes import (
-    STAGED_PREFIX,
     LocalVolumes,
     beside,
     has_files,
     remove_left,
 )
-from cluster.features.volumes.node.mirror import MIRROR_PREFIX, can_clone
+from cluster.features.volumes.node.mirror import can_clone
 from cluster.features.volumes.node.programs import Send, check_rsync
 from cluster.features.volumes.node.transfer_source import TransferSource
 from cluster.features.volumes.node.transfer_target import TransferTarget
@@ -49,6 +48,7 @@ from cluster.model.messages.node_step import NodeStep
 from cluster.model.volumes.volume import Measures
 from cluster.runtime.extension_point import ExtensionPoint
 from cluster.runtime.log import log
+from stack.engine_api.volume_markers import MIRROR_PREFIX, STAGED_PREFIX
 
 RETRY_S: Final = 1.0
 

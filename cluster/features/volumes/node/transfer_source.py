@@ -27,11 +27,12 @@ from cluster.features.volumes.node.local_volumes import (
     LocalVolumes,
     beside,
 )
-from cluster.features.volumes.node.mirror import MIRROR_PREFIX, Mirror
+from cluster.features.volumes.node.mirror import Mirror
 from cluster.features.volumes.node.pending_dumps import check_restored
 from cluster.features.volumes.node.programs import Send, check_rsync, pack, push
 from cluster.runtime.log import log
 from cluster.system.heap import heap
+from stack.engine_api.volume_markers import MIRROR_PREFIX
 
 LIVE_UPDATES: Final = 4
 QUICK_S: Final = 0.1
