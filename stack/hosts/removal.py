@@ -14,7 +14,7 @@ from stack.deploy.draining.rebalancing import wait_until_empty
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Node, node_name
-from stack.engine_api.phrases import KEPT_BEFORE_SHRINKING
+from stack.engine_api.kept_reasons import BEFORE_SHRINKING
 from stack.engine_api.spare_volumes import spare_volumes
 from stack.errors import NotFound, StackError, Unavailable, UsageError
 from stack.hosts.destination import (
@@ -329,8 +329,7 @@ def _deletable_backups_on(listed: Json, node_id: str | None) -> dict[str, int]:
         here = [backup for backup in on_all_nodes if backup["NodeID"] == node_id]
         # A stale backup, or one from before the volume shrank, may have data that the volume lacks.
         may_be_last = any(
-            not kept["IsRenewed"] or KEPT_BEFORE_SHRINKING in kept.get("KeptAs", ())
-            for kept in here
+            not kept["IsRenewed"] or BEFORE_SHRINKING in kept.get("KeptAs", ()) for kept in here
         )
         if here and not may_be_last:
             spare[backups["Name"]] = len(here) - 1

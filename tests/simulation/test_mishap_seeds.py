@@ -75,12 +75,7 @@ def an_unreadable_volume_stops_its_group(monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 def partial_runs_replace_the_whole_one(monkeypatch: pytest.MonkeyPatch) -> None:
-    on_nodes = held_moments.on_nodes
-
-    def without_whole(*arguments):
-        return [one for one in on_nodes(*arguments) if one.reason != held_moments.KEPT_AS_WHOLE]
-
-    monkeypatch.setattr(held_moments, "on_nodes", without_whole)
+    monkeypatch.setattr(held_moments, "before_failures", lambda *_: None)
 
 
 def older_data_replaces_a_newer_backup(monkeypatch: pytest.MonkeyPatch) -> None:

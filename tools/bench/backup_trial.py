@@ -182,7 +182,7 @@ class Trial:
             self._back_up(*options)
         listed = self._listed()
         older = listed.get("Older", ())
-        extra = [one for one in older if one["KeptAs"] in (["recent"], ["hourly"])]
+        extra = [one for one in older if one["KeptAs"] == ["recent"]]
         for backup in extra:  # they take only room that is left
             self._cluster.stack("backup", "rm", "--yes", listed["Name"], "--id", backup["ID"])
         kept = len(listed["Kept"]) + len(older) - len(extra)

@@ -12,6 +12,7 @@ from stack.console.output.rows import table_columns
 from stack.console.output.tables import Listing, age, date_and_time
 from stack.engine.payloads import Json
 from stack.engine_api.backup_policy import ID_CHARACTERS
+from stack.engine_api.kept_reasons import reasons_text
 from stack.engine_api.wording import format_size
 
 _COLUMNS = table_columns(
@@ -110,7 +111,7 @@ def _row(volume: str, entry: _Entry, form: str, now_s: float) -> Json:
         "State": entry.state,
         "Verified": entry.verified,
         "ID": entry.backup.get("ID", "")[:ID_CHARACTERS],
-        "KeptAs": ", ".join(entry.backup.get("KeptAs", ())),
+        "KeptAs": reasons_text(entry.backup.get("KeptAs", ())),
     }
 
 

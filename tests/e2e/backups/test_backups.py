@@ -101,7 +101,7 @@ def test_a_ruined_volume_goes_back_to_yesterday(cluster: Cluster, soak: BackupSo
     (data / "rows").write_text("bad")
     said = cluster.stack("backup", "run", VOLUMES[0])
     assert f"volume {VOLUMES[0]} has shrunk from 9 MB to " in said.stdout + said.stderr
-    [yesterday] = ids("daily, before shrinking")
+    [yesterday] = ids("daily, fallback")
     assert f"--id {yesterday} " in cluster.stack("backup", "ls").stderr
     [ruined], containers = ids("newest"), cluster.container_ids("kept_app")
 
@@ -112,7 +112,7 @@ def test_a_ruined_volume_goes_back_to_yesterday(cluster: Cluster, soak: BackupSo
     assert [task.host for task in cluster.wait_running("kept_app", 1)] == [soak.source]
     assert cluster.container_ids("kept_app") != containers
     cluster.stack("backup", "run", VOLUMES[0])
-    assert ids("restored from") == [yesterday]
+    assert yesterday in ids("fallback")
     cluster.stack("backup", "rm", "--yes", VOLUMES[0], "--id", ruined)
     wait_for("the backup to go", lambda: ruined not in ids(""))
     assert yesterday in ids("")

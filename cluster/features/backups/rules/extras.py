@@ -1,10 +1,10 @@
 """Chooses the extra backups, which nodes keep beyond those of `retention` while they have room.
 
-| reason | moment |
-|---|---|
-| recent | the last three runs, and one for each ten minutes, within an hour |
-| hourly | one run for each hour, within a day |
-| same run | a run of which another volume keeps its backup, within `keep_days` |
+They are all listed as "recent", and show:
+
+- the last three runs, and one for each ten minutes, within an hour;
+- one run for each hour, within a day;
+- a run of which another volume keeps its backup, within `keep_days`.
 
 The times count back from the last run. A *group* is the volumes that tasks need on one node, and
 its *peers* share its runs (`stack_runs`). They all choose the same moments. The leader marks these

@@ -6,7 +6,6 @@ here, for nodes and for the off-site destination.
 """
 
 from collections.abc import Iterator, Sequence
-from typing import Final, NamedTuple
 
 from cluster.features.backups.rules.groups import BackupGroup, backups_of, group_of, is_current
 from cluster.features.backups.rules.offsite import saved_of
@@ -15,28 +14,19 @@ from cluster.locality.homes import homes_of
 from cluster.model.units import Timestamp
 from cluster.model.volumes.volume import Setback, VolumeBackup
 from cluster.store.state import ClusterState
-from stack.engine_api.phrases import KEPT_BEFORE_SHRINKING
-
-KEPT_AS_WHOLE: Final = "last whole run"
-KEPT_BEFORE_SETBACK: Final = "before data went back"
 
 
-class HeldMoment(NamedTuple):
-    """A time whose backups stay, and the words for `stack backup ls`."""
-
-    at: Timestamp
-    reason: str
-
-
-def on_nodes(
-    state: ClusterState, group: BackupGroup, backups: Sequence[VolumeBackup]
-) -> list[HeldMoment]:
-    """Return the held moments among these current backups of a group."""
-    held = []
+def last_full(group: BackupGroup, backups: Sequence[VolumeBackup]) -> Iterator[Timestamp]:
+    """Yield the moments among these current backups of a group after which a volume shrank."""
     for name in group.names:
         sizes = (size_of(backup) for backup in backups if backup.volume == name)
-        held += [HeldMoment(size.at, KEPT_BEFORE_SHRINKING) for size in before_shrinking(sizes)]
-    held += [HeldMoment(at, KEPT_BEFORE_SETBACK) for at in _before_setbacks(state, group.names)]
+        yield from (size.at for size in before_shrinking(sizes))
+
+
+def before_failures(
+    state: ClusterState, group: BackupGroup, backups: Sequence[VolumeBackup]
+) -> Timestamp | None:
+    """Return the last run with all volumes of a group, if later current backups lack one."""
     # A volume that has failed since its data was replaced has only stale backups.
     homes = homes_of(state)
     reported = (backup for name in group.names for backup in backups_of(state, name))
@@ -45,13 +35,13 @@ def on_nodes(
     ]
     whole_at = _last_whole_run([*backups, *stale])
     if whole_at is not None and any(backup.taken_at > whole_at for backup in backups):
-        held.append(HeldMoment(whole_at, KEPT_AS_WHOLE))
-    return held
+        return whole_at
+    return None
 
 
 def is_held(state: ClusterState, backup: VolumeBackup) -> bool:
     """Whether a stale backup is from just before a setback, so that only a user removes it."""
-    return any(map(backup.shows, _before_setbacks(state, _with_group(state, backup.volume))))
+    return any(map(backup.shows, before_setbacks(state, _with_group(state, backup.volume))))
 
 
 def offsite(state: ClusterState, name: str) -> list[Timestamp]:
@@ -77,7 +67,8 @@ def _last_whole_run(backups: Sequence[VolumeBackup]) -> Timestamp | None:
     return next(whole, None)
 
 
-def _before_setbacks(state: ClusterState, names: Sequence[str]) -> Iterator[Timestamp]:
+def before_setbacks(state: ClusterState, names: Sequence[str]) -> Iterator[Timestamp]:
+    """Yield the last run before each setback of these volumes, while a node has its backup."""
     for name in names:
         for setback in _setbacks(state, name):
             if backup_before(state, name, setback) is not None:

@@ -18,6 +18,7 @@ from cluster.model.volumes.volume import VolumeBackup
 from cluster.store.backup_pins import data_rollback_of, has_backups, keeps, pinned_backups, pins_in
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api import kept_reasons
 from stack.engine_api.backup_policy import MOST_MANUAL_BACKUPS
 
 REVISION_PIN_NS: Final = 30 * 24 * 3600 * SECOND_NS
@@ -25,13 +26,6 @@ REVISION_PIN_NS: Final = 30 * 24 * 3600 * SECOND_NS
 
 _MOST_OF_STACK: Final[Mapping[Occasion, int]] = {"deploy": 3, "retry": 2, "rollback": 2}
 """How many pins a stack has for each occasion. Retries count apart, to push out no other pin."""
-
-_LABELS: Final[Mapping[Occasion, str]] = {
-    "manual": "manual",
-    "deploy": "before deploy",
-    "retry": "before retry",
-    "rollback": "before rollback",
-}
 
 
 def check_manual_pin(state: ClusterState, name: str) -> None:
@@ -120,8 +114,11 @@ def pins_of_backup(state: ClusterState, backup: VolumeBackup) -> list[BackupPin]
 
 def kept_as(pins: Iterable[BackupPin]) -> list[str]:
     """Return for a listing why and until when these pins keep a backup."""
-    longest = {pin.occasion: pin.until for pin in sorted(pins, key=lambda pin: pin.until)}
-    return [f"{_LABELS[occasion]} until {time_text(until)}" for occasion, until in longest.items()]
+    longest = {}
+    for pin in sorted(pins, key=lambda pin: pin.until):
+        reason = kept_reasons.MANUAL if pin.occasion == "manual" else kept_reasons.FALLBACK
+        longest[reason] = pin.until
+    return [kept_reasons.until(reason, time_text(until)) for reason, until in longest.items()]
 
 
 def _manual_pins(state: ClusterState, name: str) -> Iterator[BackupPin]:

@@ -8,13 +8,13 @@ together. A backup stays while it shows its volume at one of these:
 | newest | the last backup run |
 | daily | the last run of each of `keep_days` earlier days (UTC) that had one |
 | verified | the last restore test that passed |
-| restored from | the backup that the present data came from |
-| before restore | all earlier ones, until a restore test of the present data has passed |
-| held | a run that no later one replaces, as `held_moments` says |
-| pinned | a run that a user or a deployment has asked for, as long as `pins` says |
+| manual | a run that a user has asked for, as long as `pins` says |
+| fallback | a run before a deployment or a rollback, as long as `pins` says |
+| fallback | a run that no later one replaces, as `held_moments` says |
+| fallback | the backup that was restored, and all earlier ones until a restore test has passed |
 
 These backups are *regular*. Some of the rest stay as *extra* ones while there is room (`extras`),
-and `leader.removals` removes the others.
+with the reason "recent". `leader.removals` removes the others.
 """
 
 from collections import defaultdict
@@ -27,7 +27,7 @@ from cluster.features.backups.rules.extra_room import giving_way
 from cluster.features.backups.rules.groups import BackupGroup, groups_of, is_current
 from cluster.features.backups.rules.health import home_nodes
 from cluster.features.backups.rules.shrinking import VolumeWarning, last_full_extras
-from cluster.features.backups.rules.thinning import DAY_NS, HOUR_NS, RECENT_NS, thin_out
+from cluster.features.backups.rules.thinning import DAY_NS, thin_out
 from cluster.locality.homes import homes_of
 from cluster.model.ids import NodeId
 from cluster.model.nodes.node import Node
@@ -35,7 +35,7 @@ from cluster.model.units import Timestamp
 from cluster.model.volumes.volume import VolumeBackup, VolumeHome
 from cluster.store.backup_pins import pins_in
 from cluster.store.state import ClusterState
-from stack.engine_api.phrases import KEPT_AS_NEWEST
+from stack.engine_api import kept_reasons
 
 FULL_DISK_ACTION: Final = "backup rm (disk full)"
 """In the audit log, which is the record of backups that were removed early."""
@@ -139,18 +139,9 @@ def reasons_of(state: ClusterState, group: BackupGroup) -> dict[tuple[NodeId, st
         for backup in own:
             reasons = [moment.reason for moment in moments if backup.shows(moment.at)]
             if backup.is_extra and not reasons:
-                reasons = [_extra_reason(backup, freshest[-1].taken_at)]
+                reasons = [kept_reasons.RECENT]
             found[node_id, backup.volume, backup.id] = list(dict.fromkeys(reasons))
     return found
-
-
-def _extra_reason(backup: VolumeBackup, last_run_at: int) -> str:
-    """Return the word for an extra backup, which its age tells; see `extras`."""
-    if backup.taken_at // RECENT_NS >= (last_run_at - HOUR_NS) // RECENT_NS:
-        return "recent"
-    if backup.taken_at // HOUR_NS >= (last_run_at - DAY_NS) // HOUR_NS:
-        return "hourly"
-    return "same run"
 
 
 def kept_moments(
@@ -175,16 +166,21 @@ def _moments_of_group(
     state: ClusterState, group: BackupGroup, backups: Sequence[VolumeBackup]
 ) -> list[Moment]:
     days = _last_of_days(backups, group.keep_days + 1)
-    held = held_moments.on_nodes(state, group, backups)
-    whole = [one.at for one in held if one.reason == held_moments.KEPT_AS_WHOLE]
-    found = [Moment(at, KEPT_AS_NEWEST) for at in days[:1] if at not in whole]
-    found += (Moment(at, "daily", is_expendable=True) for at in days[1:])
+    whole_at = held_moments.before_failures(state, group, backups)
+    found = [Moment(at, kept_reasons.NEWEST) for at in days[:1] if at != whole_at]
+    found += (Moment(at, kept_reasons.DAILY, is_expendable=True) for at in days[1:])
     for name in group.names:
         own = [backup for backup in backups if backup.volume == name]
         home = homes_of(state).get(name)
         if own and home is not None:
             found += _moments_of_volume(own, home)
-    return [*found, *(Moment(one.at, one.reason) for one in held)]
+    last_full = held_moments.last_full(group, backups)
+    found += (Moment(at, kept_reasons.BEFORE_SHRINKING) for at in last_full)
+    before_setbacks = held_moments.before_setbacks(state, group.names)
+    found += (Moment(at, kept_reasons.FALLBACK) for at in before_setbacks)
+    if whole_at is not None:
+        found.append(Moment(whole_at, kept_reasons.FALLBACK))
+    return found
 
 
 def _pinned_moments(state: ClusterState, group: BackupGroup) -> list[Timestamp]:
@@ -195,17 +191,17 @@ def _pinned_moments(state: ClusterState, group: BackupGroup) -> list[Timestamp]:
 
 def _moments_of_volume(backups: Sequence[VolumeBackup], home: VolumeHome) -> Iterator[Moment]:
     """Yield the moments that are kept for the sake of one volume, which has these backups."""
-    yield Moment(max(backup.taken_at for backup in backups), KEPT_AS_NEWEST)
+    yield Moment(max(backup.taken_at for backup in backups), kept_reasons.NEWEST)
     test = home.restore_test
     verified_at = test.taken_at if test is not None else 0
     if verified_at:
-        yield Moment(verified_at, "verified")
+        yield Moment(verified_at, kept_reasons.VERIFIED)
     if home.origin is not None:
         origin_at = home.origin.taken_at
-        yield Moment(origin_at, "restored from", is_expendable=bool(verified_at))
+        yield Moment(origin_at, kept_reasons.FALLBACK, is_expendable=bool(verified_at))
         for backup in backups:
             if not verified_at and backup.taken_at < origin_at:
-                yield Moment(backup.taken_at, "before restore", is_expendable=True)
+                yield Moment(backup.taken_at, kept_reasons.FALLBACK, is_expendable=True)
 
 
 def room_warnings(state: ClusterState, now: Timestamp) -> dict[str, VolumeWarning]:

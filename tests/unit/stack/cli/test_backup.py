@@ -141,12 +141,13 @@ def test_a_restore_with_options_of_the_other_kind_changes_nothing(cli, requests,
 
 
 def test_older_backups_are_listed_restored_and_removed_by_their_id(cli, requests, monkeypatch):
-    older = {**KEPT, "ID": "a" * 25, "KeptAs": ["daily", "verified"]}
+    reasons = ["daily", "fallback", "before shrinking", "fallback until Monday"]
+    older = {**KEPT, "ID": "a" * 25, "KeptAs": reasons}
     monkeypatch.setitem(LISTED["Copies"][0], "Older", [older])
     rows = json.loads(cli("backup", "ls", "data", "--json"))
     assert [(one["ID"], one["KeptAs"]) for one in rows if one["ID"]] == [
         ("k" * 12, ""),
-        ("a" * 12, "daily, verified"),
+        ("a" * 12, "daily, fallback until Monday"),
     ]
     assert "2 MB; 1 older; off-site" in cli("volume", "ls")
     cli("backup", "restore", "data", "--id", "aaa", "-y")

@@ -14,6 +14,7 @@ from cluster.locality.homes import homes_of, set_home
 from cluster.model.units import Timestamp
 from cluster.model.volumes.volume import RestoreTest
 from cluster.runtime.clock import SystemClock
+from stack.engine_api.kept_reasons import reasons_text
 from tests.unit.cluster.features.backups.backup_lab import NAMES, Lab
 
 
@@ -42,7 +43,7 @@ class Days(SystemClock):
         listed = backups_json(self.lab.store.view(), self.now())[0]
         why = {(b["Node"], b["ID"]): b["KeptAs"] for b in listed["Kept"] + listed.get("Older", [])}
         return {
-            (node, *divmod((one.taken_at - self.first) // HOUR_NS, 24)): ", ".join(
+            (node, *divmod((one.taken_at - self.first) // HOUR_NS, 24)): reasons_text(
                 why[node, one.id]
             )
             for node, one in self.lab.backups()

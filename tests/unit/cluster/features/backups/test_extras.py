@@ -151,7 +151,7 @@ async def test_extra_backups_give_way_to_a_restore_and_to_growing_data(
     for hour in range(6):
         (lab.a.data() / "file").write_bytes(os.urandom(MIB))
         await days.run(0, hour)
-    assert list(days.kept().values()) == [*["hourly"] * 4, "recent", "newest"]
+    assert list(days.kept().values()) == [*["recent"] * 5, "newest"]
     directories = lab.b.backups.directories
     removals = lab.runs.removals
     node = lab.store.view().node("b")

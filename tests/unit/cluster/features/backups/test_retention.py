@@ -104,10 +104,12 @@ async def test_a_ruin_is_a_warning_and_its_remedy_undoes_it(lab: Lab, days: Days
     await days.run(0, 2)
     ruined, after = await days.run(0, 3), lab.present()
     assert days.kept() == {
-        ("b", 0, 1): "before shrinking",
+        ("b", 0, 1): "fallback",
         ("b", 0, 2): "recent",
         ("b", 0, 3): "newest",
     }
+    older = backups_json(lab.store.view(), days.now())[0]["Older"]
+    assert older[-1]["KeptAs"] == ["before shrinking"], "`stack node rm` looks for these words"
     [finding] = days.findings()
     assert "volume data has shrunk from " in finding
     assert f"`stack backup restore data --id {good}" in finding
@@ -118,7 +120,7 @@ async def test_a_ruin_is_a_warning_and_its_remedy_undoes_it(lab: Lab, days: Days
     assert {home.node_id for home in homes_of(lab.store.view()).values()} == {"a"}
     await days.run(0, 4)
     reasons = [text.partition(" until ")[0] for text in days.kept().values()]
-    assert reasons == ["restored from", "extra", "replaced", "newest"]
+    assert reasons == ["fallback", "recent", "fallback", "newest"]
     assert days.findings() == []
     await days.restore(ruined)
     assert lab.present() == after, "a restore can be undone"
@@ -138,7 +140,7 @@ async def test_the_warning_ends_and_the_backup_from_before_stays(lab: Lab, days:
     await days.run(1)
     assert days.findings()
     await days.run(3, changes=False)
-    assert (days.findings(), days.kept()["b", 0, 12]) == ([], "before shrinking")
+    assert (days.findings(), days.kept()["b", 0, 12]) == ([], "fallback")
     await lab.runs.removals.remove("data", only_left=False, backup_id=good)
     await lab.report()
     assert list(days.kept()) == [("b", 3, 12)]
@@ -170,10 +172,10 @@ async def test_the_origin_stays_and_what_was_before_it_until_a_test(lab: Lab, da
     await days.verified()
     await days.restore(await days.run(1))
     await days.run(2)
-    assert list(days.kept().values()) == ["before restore", "restored from", "newest"]
+    assert list(days.kept().values()) == ["fallback", "fallback", "newest"]
     await days.verified()
     await days.run(3)
-    assert list(days.kept().values()) == ["restored from", "verified", "newest"]
+    assert list(days.kept().values()) == ["fallback", "verified", "newest"]
 
 
 @needs_root
@@ -188,7 +190,7 @@ async def test_a_former_node_keeps_the_days_that_its_successor_lacks(lab: Lab, d
     await days.run(1, 3)
     assert days.kept() == {
         ("b", 0, 12): "daily",
-        ("b", 1, 1): "hourly",
+        ("b", 1, 1): "recent",
         ("c", 1, 2): "recent",
         ("c", 1, 3): "newest",
     }
