@@ -109,6 +109,7 @@ class DataCluster:
         self.seen: Counter[str] = Counter()
         self.errors: list[BaseException] = []  # that nobody has expected
         self.on_restored: Callable[[str, str], None] = lambda *_: None  # a volume, and its host
+        self.on_backup: Callable[[str, str], None] = lambda *_: None  # the same, of its receiver
         self.on_assigned: Callable[[Host, Task], None] = lambda *_: None
         self.on_start: Callable[[Container], None] = lambda *_: None
         # A host removes a volume, or gives it the content of a backup.

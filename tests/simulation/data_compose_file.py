@@ -24,6 +24,7 @@ DATABASES = frozenset({"postgres", CACHE})
 _BACKED_UP = {"backups": 1, "every": "30s", "verify": False}
 VOLUMES: dict[str, dict[str, Any]] = {
     "plain": {},
+    "declined": {"x-stack": {"backups": 0}},
     "saved": {"x-stack": _BACKED_UP},
     "fenced": {"x-stack": {**_BACKED_UP, "failover_after": "10s"}},
     "log": {"x-stack": {**_BACKED_UP, "failover_after": "10s"}},
@@ -56,6 +57,9 @@ class ComposeFile:
                     "update_config": {"order": self._scenario.order},
                 },
             }
+            if self._scenario.constraint:
+                placement = {"constraints": [self._scenario.constraint]}
+                services[self.name_of(role)]["deploy"]["placement"] = placement
         for kind in VOLUMES.keys() & self._scenario.sources:
             name = self.name_of(kind)
             slot = {"name": f"{STACK}_{name}-{{{{.Task.Slot}}}}"} if kind == "slot" else {}
@@ -71,7 +75,8 @@ class ComposeFile:
             listed = " ".join(":".join(filter(None, self._parts(mount))) for mount in mounts)
             service = f"{self._replicas(role)} x {self.name_of(role)} v{self.version}"
             shown.append(f"{service} with {listed}")
-        return f"{', '.join(shown)}; {self._scenario.order}"
+        settings = filter(None, (self._scenario.order, self._scenario.constraint))
+        return "; ".join((", ".join(shown), *settings))
 
     def name_of(self, original: str) -> str:
         """Return the present name of a service or a source."""

@@ -135,6 +135,7 @@ class Scenario(NamedTuple):
         server: the host that has a checkout of the project.
         look_s: how long a host takes to notice what a container has written.
         has_block: all volumes of the stack get backups, also before deployments.
+        constraint: of the placement of all services.
     """
 
     project: Project
@@ -147,6 +148,7 @@ class Scenario(NamedTuple):
     server: str = "h1"
     look_s: float = 0.1
     has_block: bool = False
+    constraint: str = ""
 
     @property
     def sources(self) -> list[str]:

@@ -24,6 +24,7 @@ from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 from cluster.runtime.log import log
+from tests.simulation.data_defaults import DefaultSimulation, default_scenario_of
 from tests.simulation.data_homes import HomeSimulation, home_scenario_of
 from tests.simulation.data_leases import LeaseSimulation, lease_scenario_of
 from tests.simulation.data_mishaps import MishapSimulation, mishap_scenario_of
@@ -43,6 +44,7 @@ OF_DATA = {
     "previews": (PreviewSimulation, preview_scenario_of),
     "restores": (RestoreSimulation, restore_scenario_of),
     "mishaps": (MishapSimulation, mishap_scenario_of),
+    "defaults": (DefaultSimulation, default_scenario_of),
     "leases": (LeaseSimulation, lease_scenario_of),
 }
 FAMILIES = ("group", "members", "storage", "store", *OF_DATA)
@@ -102,6 +104,7 @@ def main() -> int:
     parser.add_argument("--previews", action="store_true", help="only previews; --data has them")
     parser.add_argument("--restores", action="store_true", help="only restores; --data has them")
     parser.add_argument("--mishaps", action="store_true", help="only mishaps; --data has them")
+    parser.add_argument("--defaults", action="store_true", help="only defaults; --data has them")
     parser.add_argument("--leases", action="store_true", help="only leases; --data has them")
     parser.add_argument("--steps", type=int, default=STEPS, help=f"of a group; {STEPS}")
     parser.add_argument("--hours", type=float, default=0.0, help="simulated time of a group; 0")
@@ -111,6 +114,7 @@ def main() -> int:
     options.previews |= options.data
     options.restores |= options.data
     options.mishaps |= options.data
+    options.defaults |= options.data
     options.leases |= options.data
     begin = time.monotonic()
     default = FAMILIES[:1] if options.hours else FAMILIES[:3]
