@@ -1,4 +1,4 @@
-"""Reads on which TCP addresses a container listens, for `initialisation` and `container`.
+"""Reads on which TCP addresses a container listens, or one of its processes.
 
 All functions block.
 """
@@ -22,6 +22,7 @@ class ListeningSocket(NamedTuple):
 
     address: _Address
     port: int
+    inode: int = 0  # as in the links of /proc/PID/fd
 
 
 def listening_sockets(pid: int) -> list[ListeningSocket]:
@@ -35,10 +36,10 @@ def listening_sockets(pid: int) -> list[ListeningSocket]:
     sockets = []
     for name in names:
         for line in (tables / name).read_text().splitlines():
-            _, local, _, state, *_ = line.split()
+            _, local, _, state, _, _, _, _, _, inode, *_ = line.split()
             if state == _LISTENING:
                 address, port = local.split(":")
-                sockets.append(ListeningSocket(_address(address), int(port, 16)))
+                sockets.append(ListeningSocket(_address(address), int(port, 16), int(inode)))
     return sockets
 
 

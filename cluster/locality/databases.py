@@ -20,12 +20,14 @@ from cluster.model.services.timetable import schedule_of
 from cluster.model.tasks.volume_mounts import mounts_of, slots_of
 from cluster.store.state import ClusterState
 from cluster.store.table import Table
-from stack.engine_api.databases import Role, is_servers_directory, role_of
+from stack.engine_api.databases import Role, is_redis, is_servers_directory, role_of
 from stack.engine_api.host_paths import is_within, normal_path
 from stack.engine_api.well_known import MANUAL_JOB_LABEL
 
 _USUAL_PLACES: Final = ("/var/lib", "/var/opt", "/bitnami", "/data/db", "/usr/share")
 """Servers have their files below these, whereas a sidecar mounts them at /backup or /source."""
+
+_REDIS_PLACES: Final = ("/data", "/var/lib/redis", "/bitnami/redis/data", "/bitnami/valkey/data")
 
 
 class _Directory(NamedTuple):
@@ -71,6 +73,16 @@ def may_be_database(state: ClusterState, spec: ServiceSpec) -> bool:
         return True
     targets = (mount.target for mount in mounts_of(spec.task_template) if not mount.read_only)
     return _role(spec) == "unknown" and any(map(is_servers_directory, map(normal_path, targets)))
+
+
+def keeps_keys_in(service: Service, volume: str) -> bool:
+    """Whether a service is a Redis that mounts a volume where its image saves, if ever it has."""
+    container = service.spec.task_template.container
+    if not is_redis(container.image, (*container.command, *container.args)):
+        return False
+    uses = (use for slot in {1, *slots_of(service)} for use in uses_of(service, slot))
+    targets = [normal_path(use.mount.target) for use in uses if use.storage.name == volume]
+    return any(is_within(place, target) for place in _REDIS_PLACES for target in targets)
 
 
 def has_database(state: ClusterState, volume: str) -> bool:

@@ -43,6 +43,8 @@ PASSED_OVER: Final = frozenset(
         "VolumeHome.databases",
         "VolumeHome.has_vanished",  # without it, tasks still wait while the volume is missing
         "VolumeHome.old_copies",  # they stay, as data that was set aside
+        "VolumeHome.unsaved_keys",  # the next backup run stores it again
+        "VolumeBackup.lacks_keys",  # the next report of its node has it again
         "VolumeHome.move_error",  # the next attempt stores it again
         "Service.has_default_backups",  # the doctor warns, and the next deployment sets it again
         "StackRevision.inputs",  # the stack's next deployment sends them again

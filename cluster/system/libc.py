@@ -38,6 +38,9 @@ _FSCONFIG: Final = 431
 _FSMOUNT: Final = 432
 _FSCONFIG_CMD_CREATE: Final = 6
 
+_OPENAT2: Final = 437  # of Linux 5.6
+_RESOLVE_IN_ROOT: Final = 0x10
+
 _MLOCK_ONFAULT: Final = 1
 _CLOEXEC: Final = 1  # the same for fsopen, fsmount and memfd_create
 _AT_FDCWD: Final = -100
@@ -100,6 +103,13 @@ def open_detached_mount(kind: str) -> int:
         return _checked(_library.syscall(_FSMOUNT, context, _CLOEXEC, 0))
     finally:
         os.close(context)
+
+
+def open_in_root(root: int, path: str) -> int:
+    """Return an `O_PATH` descriptor of a path, as if the open directory `root` were the root."""
+    how = (ctypes.c_uint64 * 3)(os.O_PATH | os.O_CLOEXEC, 0, _RESOLVE_IN_ROOT)
+    size = ctypes.c_size_t(ctypes.sizeof(how))
+    return _checked(_library.syscall(_OPENAT2, root, _text(path), how, size))
 
 
 def pivot_root(new_root: Path, put_old: Path) -> None:

@@ -31,14 +31,18 @@ _IMAGES: Final = frozenset((
 ))  # fmt: skip
 """The last parts of the names of images, whoever publishes them."""
 
-_CACHE_IMAGES: Final = frozenset((
+_REDIS_IMAGES: Final = frozenset((
     "redis", "redis-stack", "redis-stack-server", "valkey", "valkey-bundle", "keydb", "redict",
-    "dragonflydb/dragonfly", "memcached",
+    "dragonflydb/dragonfly",
 ))  # fmt: skip
-_CACHE_SERVERS: Final = frozenset((
+REDIS_SERVERS: Final = frozenset((
     "redis-server", "redis-stack-server", "valkey-server", "keydb-server", "redict-server",
-    "dragonfly", "memcached",
+    "dragonfly",
 ))  # fmt: skip
+"""The programs of Redis and its kin, which have their data in memory and save it now and then."""
+
+_CACHE_IMAGES: Final = _REDIS_IMAGES | {"memcached"}
+_CACHE_SERVERS: Final = REDIS_SERVERS | {"memcached"}
 
 _VERSION_ENDING: Final = re.compile(r"-?[0-9]{1,4}(-c[0-9]{1,2}s)?$")  # as in postgresql-16-c9s
 
@@ -137,6 +141,13 @@ def is_cache(image: str, command: Sequence[str] = ()) -> bool:
         return True
     programs = set(_programs(command)) - _CHORES
     return bool(programs) and programs <= _CACHE_SERVERS
+
+
+def is_redis(image: str, command: Sequence[str] = ()) -> bool:
+    """Whether a container runs one of the `REDIS_SERVERS`, whose data may be in no file yet."""
+    has_image = not _REDIS_IMAGES.isdisjoint(_endings(_name_parts(image)))
+    has_server = has_image or not REDIS_SERVERS.isdisjoint(_programs(command))
+    return has_server and is_database(image, command)
 
 
 def names_server(command: Sequence[str]) -> bool:

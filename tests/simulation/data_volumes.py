@@ -254,6 +254,8 @@ class HostVolumes:
                 return step.record.size_bytes
             case backup_steps.VerifyChecksums():
                 return ""
+            case steps.SaveKeys():
+                return {}  # these programs write at once
             case steps.MakeRoom():
                 pass  # these hosts have no images
             case (

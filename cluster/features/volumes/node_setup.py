@@ -6,9 +6,11 @@ from cluster.features.volumes.node.comparisons import Comparisons
 from cluster.features.volumes.node.direct_links import DirectLinks
 from cluster.features.volumes.node.directories import Directories
 from cluster.features.volumes.node.exchanges import Exchanges
+from cluster.features.volumes.node.handlers import plain
 from cluster.features.volumes.node.host_directories import HostDirectories
+from cluster.features.volumes.node.redis_saves import RedisSaves
 from cluster.features.volumes.node.steps import VolumeSteps
-from cluster.features.volumes.steps import TAKES_OVER
+from cluster.features.volumes.steps import TAKES_OVER, SaveKeys
 
 
 def set_up(node: NodeContext) -> None:
@@ -18,6 +20,7 @@ def set_up(node: NodeContext) -> None:
     steps.room.provide(node.executor.room.make_room)
     directories = Directories(steps, node.engine, node.directories.tasks.parent)
     steps.handle(Comparisons(steps).action, directories.looking)
+    steps.handle(plain(SaveKeys, RedisSaves(node.engine).save))
     Exchanges(steps, node.engine)
     if "host-binds" not in node.forbidden:
         steps.handle(*directories.taking)

@@ -17,6 +17,9 @@ from cluster.model.spec_struct import Labels, ObjectStruct
 TAKES_OVER: Final = "directories as volumes"
 """What a node reports if it accepts `TakeDirectory`; one that forbids host-binds does not."""
 
+SAVE_KEYS_S: Final = 300.0
+"""How long `SaveKeys` waits for servers; one saves about 10 GB in this time."""
+
 
 Holding = Literal["nothing", "same", "spare", "data"]
 """What a node has under a volume's name: no volume ("nothing"), the directory that is to be taken
@@ -125,6 +128,12 @@ class TakeDirectory(DirectoryStep, frozen=True, kw_only=True, tag="take director
 
 
 # -- on the source node ----------------------------------------------------------------------
+
+
+class SaveKeys(NodeStep, frozen=True, kw_only=True, tag="save the keys of"):
+    """Asks the Redis servers of volumes to save; returns by volume why some have not."""
+
+    volumes: tuple[str, ...]
 
 
 class KeepMirror(TransferStep, frozen=True, kw_only=True, tag="mirror"):

@@ -149,6 +149,7 @@ class VolumeBackup(ObjectStruct, frozen=True, kw_only=True, gc=False):
     is_relayed: bool = False  # it came through the leader, as the nodes cannot reach each other
     stamp: RunStamp | None = None  # of the run that has made it
     is_extra: bool = False  # its node keeps it only while there is room
+    lacks_keys: bool = False  # a Redis had newer data in its memory
 
     @property
     def is_blockwise(self) -> bool:
@@ -242,6 +243,7 @@ class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
     origin: VolumeBackup | None = None  # the backup that the data was restored from
     keepers: tuple[NodeId, ...] = ()  # the nodes that backups were sent to
     backup_error: str = msgspec.field(default="", name="copy_error")  # of the last backup run
+    unsaved_keys: str = ""  # why that run lacks data of a Redis, in a word of `unsaved_keys`
     # Why the failover has not happened, until the node is back.
     failover_error: str = msgspec.field(default="", name="recovery_error")
     move_error: str = ""  # why the volume has not left its drained node

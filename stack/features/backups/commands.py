@@ -53,8 +53,8 @@ def ls(client: EngineClient, names: tuple[str, ...], *, listing: Listing) -> Non
     VERIFIED is the last restore test of the volume.
 
     STATE is 'stale' if backup runs no longer update the backup, 'incomplete' if it is older than
-    data in an anonymous volume of its service, and 'not enough' if its stack would not come back
-    after the loss of a node.
+    data in an anonymous volume of its service or lacks keys that Redis has not saved,
+    and 'not enough' if its stack would not come back after the loss of a node.
 
     Only the newest off-site snapshot is listed. 'stack backup offsite snapshots VOLUME' lists all
     of them, with their IDs.

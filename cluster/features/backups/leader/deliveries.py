@@ -208,7 +208,11 @@ class Deliveries:
                     and basis.generation == record.generation
                 ):
                     same = replace(
-                        basis, taken_at=record.taken_at, source=record.source, is_extra=False
+                        basis,
+                        taken_at=record.taken_at,
+                        source=record.source,
+                        is_extra=False,
+                        lacks_keys=record.lacks_keys,
                     )
                     made.append(steps.RenewBackup(volume=name, transfer_id=basis.id, record=same))
                 else:

@@ -2,9 +2,9 @@
 
 To *freeze* a volume is to update its *mirror*, a local snapshot beside it, while its containers are
 paused. A *lasting* mirror is kept from one run to the next. A *group* is the volumes that tasks
-need on one node. Dumps are written first. Then each node freezes all its groups in one pause, the
-nodes of databases before those of their applications. A volume that fails is left out, and the rest
-of its group goes on (`rules.partial_runs`).
+need on one node. Dumps are written first, and Redis is asked to save. Then each node freezes all
+its groups in one pause, the nodes of databases before those of their applications. A volume that
+fails is left out, and the rest of its group goes on (`rules.partial_runs`).
 """
 
 from collections.abc import (
@@ -29,9 +29,10 @@ from cluster.features.backups import steps
 from cluster.features.backups.rules import generations, partial_runs, pauses, plans
 from cluster.features.backups.rules.groups import BackupGroup, group_of, volumes_in
 from cluster.features.backups.rules.stack_runs import dependencies_first
+from cluster.features.volumes.leader.key_saves import save_keys
 from cluster.features.volumes.leader.pipes import NODE_TIMEOUT_S, TRANSFER_TIMEOUT_S
 from cluster.features.volumes.steps import Freeze, KeepMirror, Measure, TransferStep
-from cluster.locality.homes import check_free, homes_of
+from cluster.locality.homes import check_free, homes_of, set_home
 from cluster.model.ids import NewId, NodeId
 from cluster.model.nodes.node import Node
 from cluster.model.units import SECOND_NS, Timestamp
@@ -109,6 +110,7 @@ class _Run(NamedTuple):
     sources: dict[tuple[str, ...], Node]  # by group
     due: Set[str] | None
     failures: Failures
+    unsaved: dict[str, str]  # the results of `save_keys`
 
     def rest_of(self, group: BackupGroup) -> BackupGroup:
         """Return the volumes of a group with which the run goes on."""
@@ -185,7 +187,7 @@ class Freezer:
         now = self._clock.now()
         taken_at = max(plans.next_moment(state, group, now) for group in groups)
         async with AsyncExitStack() as mirrors:
-            run = _Run(self._new_id(), taken_at, state, mirrors, {}, due, failures)
+            run = _Run(self._new_id(), taken_at, state, mirrors, {}, due, failures, {})
             for group in failures.spared(groups):
                 with failures.of(group):
                     run.sources[group.names] = _source_of(state, group, now)
@@ -199,6 +201,8 @@ class Freezer:
             for group in failures.spared(groups):
                 await self._keep_mirrors(run, group, unshared)
                 by_node.setdefault(run.sources[group.names].id, []).append(group)
+            for together in by_node.values():
+                await self._save_keys(run, together)
             for together in by_node.values():
                 await self._freeze_node(run, together)
             frozen = []
@@ -245,6 +249,12 @@ class Freezer:
                 mirror = steps.LendMirror(volume=name, transfer_id=run.id, keep_s=keep_s)
             with run.failures.leaving_out(name):
                 await run.mirrors.enter_async_context(self._requests.begun(source, mirror))
+
+    async def _save_keys(self, run: _Run, groups: Sequence[BackupGroup]) -> None:
+        source = run.sources[groups[0].names]
+        if names := [name for group in groups for name in run.to_pause(group)]:
+            unsaved = await save_keys(self._requests, run.state, source, names)
+            run.unsaved.update({name: unsaved[name] for name in names if name in unsaved})
 
     async def _freeze_node(self, run: _Run, groups: Sequence[BackupGroup]) -> None:
         """Freeze the groups of a node in one pause, or if that fails, one after the other."""
@@ -364,8 +374,15 @@ class Freezer:
             source=source.shown_name,
             labels=next(v.labels for v in source.volumes or () if v.name == name),
             is_dump=is_dump,
+            lacks_keys=name in run.unsaved,
         )
-        accept = partial(generations.accept, before=run.state, frozen=found, backup=begun)
+
+        def accept(tx: Transaction) -> VolumeBackup:
+            record = generations.accept(tx, run.state, found, begun)
+            home = homes_of(tx.state)[name]
+            set_home(tx, name, replace(home, unsaved_keys=run.unsaved.get(name, "")))
+            return record
+
         record = await self._store.update(accept)
         assert record.stamp is not None
         step = steps.NoteRun(volume=name, number=record.stamp.number)

@@ -165,7 +165,8 @@ class RestoreTests:
         if error := unreached_data(self._store.view(), group):
             return RestoreTest(error=error)
         for name in group.names:
-            if gap := gap_in(self._store.view(), name):
+            gap = gap_in(self._store.view(), name)
+            if gap and not group.is_default:  # the default tests only checksums
                 return RestoreTest(error=gap)
         if not all(desired.policy.verify for desired in group.members.values()):
             return RestoreTest(

@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from cluster.locality.caches import is_cache
+from cluster.locality.databases import keeps_keys_in
 from cluster.locality.homes import homes_of
 from cluster.locality.renewal import brings_files
 from cluster.locality.storage import Storage, StorageMap, uses_of
@@ -145,7 +146,8 @@ def _is_needed(state: ClusterState, name: str, volume: Undecided) -> bool:
         return True
     if state.cluster is not None and name in state.cluster.anonymous_volumes:
         return home is not None and home.content not in UNWRITTEN
-    if volume.is_of_project:
+    # Redis may write its first file only when a backup asks it to.
+    if volume.is_of_project and not keeps_keys_in(volume.service, name):
         return home is not None and home.content not in ("", "given")  # "" until the first report
     return True
 

@@ -290,7 +290,7 @@ def dumping_task(state: ClusterState, group: BackupGroup, name: str, source: Nod
     Raises:
         Unavailable: none runs.
     """
-    policy, service = group.members[name]
+    policy, service, _ = group.members[name]
     is_outdated = OutdatedCheck(state, service)
     for task in state.tasks_of_service(service.id):
         is_here = task.node_id == source.id and _can_dump(task.status)

@@ -26,6 +26,7 @@ from cluster.features.volumes import rules, steps
 from cluster.features.volumes.first_fills import begin_first_fill
 from cluster.features.volumes.leader import cancellation
 from cluster.features.volumes.leader.host_directories import leave_after_move
+from cluster.features.volumes.leader.key_saves import save_keys
 from cluster.features.volumes.leader.old_copies import record_old_copies, until_set_aside
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S, Pipes, Write, pass_on, relay
 from cluster.locality.fronts.warnings import move_warnings
@@ -43,6 +44,7 @@ from cluster.model.nodes.node import Node
 from cluster.model.spec_struct import Labels
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
+from cluster.model.volumes.unsaved_keys import unsaved_text
 from cluster.model.volumes.volume import Measures, SaveOptions, VolumeHold
 from cluster.orchestrator.slots import with_desired_state
 from cluster.runtime.clock import Clock
@@ -151,6 +153,10 @@ class VolumeTransfers:
         async with AsyncExitStack() as stack:
             if is_stopped:
                 self.check_can_hold(names, node)
+            else:  # Redis saves by itself when it stops
+                unsaved = await save_keys(self._requests, self._store.view(), node, names)
+                for name in filter(unsaved.__contains__, names):
+                    report(f"warning: volume {name} is incomplete: {unsaved_text(unsaved[name])}")
             if is_mirrored:
                 otherwise = f"the containers are {options.when} until all data is read"
                 await self._check_mirror(node, await self.measure(node, names), otherwise)

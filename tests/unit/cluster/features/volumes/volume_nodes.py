@@ -19,7 +19,9 @@ from cluster.errors import NotFound
 from cluster.features.backups.node.steps import BackupSteps
 from cluster.features.volumes.node.direct_links import DirectLinks
 from cluster.features.volumes.node.exchanges import Exchanges
+from cluster.features.volumes.node.handlers import plain
 from cluster.features.volumes.node.steps import VolumeSteps
+from cluster.features.volumes.steps import SaveKeys
 from cluster.model.ids import NodeId
 from cluster.model.messages.node_step import NodeStep
 from cluster.rpc.channel import NodeChannel
@@ -121,6 +123,8 @@ class FakeNode:
         self.steps = VolumeSteps(self.engine)  # type: ignore[arg-type]
         self.backups = BackupSteps(self.steps, self.engine, directory / name, frozenset())  # type: ignore[arg-type]
         Exchanges(self.steps, self.engine)  # type: ignore[arg-type]
+        self.unsaved: dict[str, str] = {}
+        self.steps.handle(plain(SaveKeys, lambda _: asyncio.sleep(0, self.unsaved)))
         identity = credentials(name, "worker")
         # All nodes listen for links on one port, and so do those of tests that run meanwhile.
         self.address = "127.{}.{}.{}".format(*random.SystemRandom().sample(range(2, 250), 3))
