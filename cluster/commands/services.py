@@ -105,6 +105,7 @@ def create_service(
         spec=spec,
         spec_version=tx.revision,
         registry_auth=auth,
+        has_default_backups=gets_default_backups(tx.state, spec),
     )
     if spec.is_job:
         service = replace(service, job_began_at=tx.now)
@@ -154,9 +155,17 @@ def update_service(
         # `docker service update NAME` resumes a paused update. The client waits for the tasks only
         # if it does not read the status of a finished update.
         service = replace(service, update_status=None)
-    service = replace(service, registry_auth=auth)
+    has_default = service.has_default_backups or not stack_of(spec.labels)
+    service = replace(service, registry_auth=auth, has_default_backups=has_default)
     tx.update(service, expected_version=version)
     return _accepted(tx, before, service, is_deployed=must_start)
+
+
+def gets_default_backups(state: ClusterState, spec: ServiceSpec) -> bool:
+    """Whether a new service does: unless its stack may have a ``backups: 0`` without a record."""
+    stack = stack_of(spec.labels)
+    other = next(iter(state.services.each("stack", stack)), None) if stack else None
+    return other is None or other.has_default_backups
 
 
 def roll_back_service(tx: Transaction, service_text: str, version: int) -> Accepted:

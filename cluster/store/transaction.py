@@ -46,7 +46,7 @@ from cluster.model.networks.network import Network
 from cluster.model.services.secrets_configs import Config, Secret
 from cluster.model.services.service import Service, ServiceSpec
 from cluster.model.spec_struct import ObjectStruct
-from cluster.model.stack import Stack, StackRevision, stack_of
+from cluster.model.stack import Stack, StackRevision
 from cluster.model.tasks.anonymous_volumes import with_anonymous
 from cluster.model.tasks.host_names import with_migrated_names
 from cluster.model.tasks.task import Task
@@ -165,14 +165,7 @@ class Transaction:
             with_migrated_names(service),
             follows_storage=bool(all_mounts(service.spec.task_template)),
             shares_storage=may_share_storage(service.spec, self.state.service(service.id)),
-            has_default_backups=service.has_default_backups or self._is_of_new_stack(service),
         )
-
-    def _is_of_new_stack(self, service: Service) -> bool:
-        """Whether no file of a service's stack can have declined backups unrecorded."""
-        stack = stack_of(service.spec.labels)
-        other = next(iter(self.state.services.each("stack", stack)), None) if stack else None
-        return other is None or other.has_default_backups
 
     def _stored(self, item: StoredObject) -> Any:
         found = self.state.table_of(item).get(item.id)

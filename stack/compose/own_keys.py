@@ -154,7 +154,9 @@ PORT_KEYS: Final = {
 }
 """The keys at a port in the long syntax."""
 
-POLICY_KEYS: Final = {name.removesuffix("_s"): name for name in BackupPolicy.__struct_fields__}
+POLICY_KEYS: Final = {
+    name.removesuffix("_s"): name for name in BackupPolicy.__struct_fields__ if name != "is_off"
+}
 """The keys of a volume's backups, each with its member of `BackupPolicy`."""
 
 OWN_KEYS: Final = {

@@ -20,7 +20,7 @@ from cluster.commands.limited_ports import limit_warnings, limited_again
 from cluster.commands.removed_stacks import restore_archive
 from cluster.commands.service_validation import check_fixed_addresses, check_references
 from cluster.commands.service_warnings import service_warnings
-from cluster.commands.services import drop_services, with_spec
+from cluster.commands.services import drop_services, gets_default_backups, with_spec
 from cluster.commands.stack_revisions import (
     archive_if_empty,
     has_services,
@@ -268,6 +268,7 @@ def _restore_service(
             spec_version=tx.revision,
             job_began_at=tx.now if spec.is_job else Timestamp(0),
             registry_auth=login,
+            has_default_backups=gets_default_backups(tx.state, spec),
         )
         tx.create(with_ports(tx.state, made, released, others))
         return made.id

@@ -97,7 +97,7 @@ def _without_backups(state: ClusterState, needed: Set[str], warned: Set[str]) ->
             f" {name_some(names, MOST_NAMED)}"
         )
         remedy = (
-            "deploy it again with `stack` 0.8.0 or newer, which restarts nothing; write"
+            "deploy or update it once with `stack` 0.8.0 or newer, which restarts nothing; write"
             " `backups: 0` in the x-stack of each volume that needs none"
         )
         topic = f"default backups of {owner}"[:_TOPIC_CHARACTERS]

@@ -311,7 +311,7 @@ class Service(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="service", 
     and `cluster.locality.replicas`;
     `anonymous_targets` that transaction and `cluster.locality.anonymous`; `nodes_with_paths` a
     deployment; `host_names` that transaction and `cluster.locality.host_names`; `failing_routes`
-    the reverse proxy; `has_default_backups` that transaction and a deployment.
+    the reverse proxy; `has_default_backups` the commands.
     """
 
     id: ServiceId

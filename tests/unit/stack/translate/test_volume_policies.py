@@ -32,9 +32,9 @@ def policy(spec) -> BackupPolicy:
         ("every: 1h", replace(DEFAULTS, every_s=3600)),
         ("failover_after: never", replace(DEFAULTS, failover_after_s=0)),
         ("dump: a, restore: b", replace(DEFAULTS, dump=("a",), restore=("b",))),
-        ("backups: 0", BackupPolicy()),
-        ("backups: 0, offsite: false", BackupPolicy(offsite=False)),
-        ("backups: 0, offsite: true", BackupPolicy(offsite=True, every_s=300)),
+        ("backups: 0", BackupPolicy(is_off=True)),
+        ("backups: 0, offsite: false", BackupPolicy(is_off=True, offsite=False)),
+        ("backups: 0, offsite: true", BackupPolicy(is_off=True, offsite=True, every_s=300)),
         ("scratch: true", BackupPolicy()),
     ],
 )
@@ -48,6 +48,21 @@ def test_a_volumes_own_keys_win_and_survive_an_export(keys: str, expected: Backu
     assert defaults_in(again.services[0]["Labels"]) == DEFAULTS
 
 
+@pytest.mark.parametrize("volume", ["{}", "{external: true}"])
+def test_a_block_that_turns_backups_off_is_recorded_for_every_kind_of_volume(volume: str) -> None:
+    spec = translated("x-stack: {volumes: {backups: 0}}", volume, "network_mode: none")
+    assert policy(spec) == defaults_in(spec.services[0]["Labels"]) == BackupPolicy(is_off=True)
+    exported = to_compose(spec.name, spec.services, (), {}).compose
+    assert exported["x-stack"] == {"volumes": {"backups": 0}}
+
+
+def test_an_external_volume_is_left_to_the_managers_default() -> None:
+    spec = translated(BLOCK, "{external: true}")
+    assert not spec.notes
+    [mount] = spec.services[0]["TaskTemplate"]["ContainerSpec"]["Mounts"]
+    assert not mount.get("VolumeOptions")
+
+
 def test_the_volume_of_replicas_gets_the_defaults() -> None:
     assert policy(translated(BLOCK, "{}", "deploy: {replicas: 2}")) == DEFAULTS
 
@@ -55,7 +70,6 @@ def test_the_volume_of_replicas_gets_the_defaults() -> None:
 @pytest.mark.parametrize(
     ("volume", "service", "reason"),
     [
-        ("{external: true}", "", "external"),
         ("{driver_opts: {type: nfs, device: ':/a'}}", "", "driver or device"),
         ("{}", "deploy: {mode: global}", "each node"),
     ],

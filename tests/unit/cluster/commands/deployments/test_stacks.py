@@ -242,3 +242,23 @@ def test_a_deployment_can_release_its_lease() -> None:
     lease = cluster.lease()
     cluster.deploy(WantedService(spec=service("shop_web")), lease=lease, ends_lease=True)
     assert cluster.lease() != lease  # the old lease was released
+
+
+def test_a_new_stack_has_the_default_backups_whichever_client_makes_it(cluster: Cluster) -> None:
+    cluster(create_service, service("db"), counting_ids("d"))
+    cluster.deploy(new("web"))
+    assert [one.has_default_backups for one in cluster.state.services] == [True, True]
+
+
+def test_a_stored_stack_gets_default_backups_from_a_client_that_records_declining_them(
+    cluster: Cluster,
+) -> None:
+    cluster.deploy(new("db"))
+    cluster(lambda tx: tx.update(replace(cluster.service("db"), has_default_backups=False)))
+    cluster.deploy(cluster.again("db", service("db", "i:2")), new("web"))
+    assert not any(one.has_default_backups for one in cluster.state.services)
+    before = cluster.service("db"), cluster.numbers()
+    cluster.deploy(named=("db", "web"), no_failover=frozenset())
+    assert all(one.has_default_backups for one in cluster.state.services)
+    assert cluster.service("db").spec_version == before[0].spec_version
+    assert cluster.numbers() == before[1]

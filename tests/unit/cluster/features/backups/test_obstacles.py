@@ -108,17 +108,15 @@ def test_a_bind_mount_that_the_file_asks_for_is_not_to_be_taken_over(is_recorded
     assert found.remedy.startswith("keep the data in a named volume")
 
 
-def test_a_stack_without_backups_gets_only_notes() -> None:
+def test_bind_mounts_and_constraints_are_notes_unless_the_file_asks_for_backups() -> None:
     held = held_paths_labels({"/srv/shop/up": "a"})
     site = Site(
-        service("db", volume("data")),
+        service("db", volume("data", is_off=True)),
         service("web", bind("/srv/shop/up"), labels=held),
         service("cron", on="a"),
     )
     assert site.findings() == []
-    volumes, paths, constraints = site.findings("note")
-    assert volumes.text == "volumes without a backup are lost with their node: shop_data"
-    assert volumes.remedy.startswith("add `x-stack: {volumes: {backups: 1}}` at the top")
+    paths, constraints = site.findings("note")
     assert "stack deploy --convert-mounts" in paths.remedy
     assert constraints.text.endswith("wait if it is lost: shop_cron on a")
 
@@ -184,11 +182,11 @@ async def test_data_in_an_anonymous_volume_of_the_engine_is_not_green() -> None:
     assert site.listed()["IsEnough"] is False
 
 
-async def test_the_note_about_missing_backups_names_anonymous_data() -> None:
+async def test_the_warning_about_missing_backups_names_anonymous_data() -> None:
     site = Site(service("db"))
     await site.report(anonymous("/rows", "shop_db"))
-    [note] = volume_findings(site.state)
-    assert "lost with their node: the anonymous volume at /rows of shop_db (shop_db.1-" in note.text
+    [found] = site.findings()
+    assert "has none of the anonymous volume at /rows of shop_db (shop_db.1-" in found.text
 
 
 async def test_services_with_only_a_cache_share_one_note_before_and_after_the_loss() -> None:
