@@ -36,9 +36,9 @@ _MAX_RATE_MB_PER_S: Final = 100_000
 def backup() -> None:
     """Back up and restore volumes and the cluster.
 
-    With 'x-stack: {volumes: {backups: 1}}' at the top of its compose file, a stack is backed up to
-    another node at regular intervals, and its backups are verified every night. With 'offsite:
-    true' it is also backed up to a destination outside the cluster.
+    By default, volumes are backed up to another node every five minutes and before each release,
+    and to a destination outside the cluster once you have set one. 'x-stack: {backups: 0}' at a
+    volume turns that off.
     """
 
 

@@ -100,9 +100,9 @@ def destination_of(url: str, password: str, options: Json) -> Json:
 def offsite() -> None:
     """Manage encrypted backups outside the cluster.
 
-    The cluster's state, the pushed images, and volumes with 'x-stack: {offsite: true}' are backed
-    up to an S3 bucket, a directory or another host. After a disaster, 'stack backup cluster restore
-    --from' restores all of them.
+    The cluster's state, the pushed images and the volumes are backed up to an S3 bucket, a
+    directory or another host. A volume with a policy of its own needs 'offsite: true'. After a
+    disaster, 'stack backup cluster restore --from' restores all of them.
     """
 
 
@@ -187,7 +187,7 @@ def _row(saved: Json, *, is_paused: bool) -> Json:
 def run(client: EngineClient, names: tuple[str, ...]) -> None:
     """Make an off-site backup now.
 
-    Without a VOLUME, it backs up the cluster's state and all volumes with 'offsite: true'.
+    Without a VOLUME, it backs up the cluster's state and all volumes that go off-site.
     The backup goes on if this command is interrupted.
     """
     job = ask_destination(client, "POST", "/save", {"volumes": ",".join(names), "job": 1})

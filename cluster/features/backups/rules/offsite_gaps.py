@@ -14,8 +14,7 @@ from cluster.store.previews import preview_of
 from cluster.store.state import ClusterState
 
 OFFSITE_ADVICE: Final = (
-    "add `x-stack: {volumes: {offsite: true}}` at the top of the compose file, or give a volume"
-    " `offsite: false` if it may be lost"
+    "add `offsite: true` to its policy in x-stack, or `offsite: false` if it may be lost"
 )
 
 GapKind = Literal["forgotten", "declined", "disposable", "host path"]
