@@ -26,13 +26,7 @@ from cluster.model.tasks.volume_mounts import limit_per_node
 from cluster.rules.extensions import decode_extensions
 from stack.check.project import Project, ServicePart
 from stack.check.rule import Finding
-from stack.check.storage_rules import (
-    STORAGE_APART,
-    STORAGE_GROUP,
-    STORAGE_STAYS,
-    VOLUME_MOVES,
-)
-from stack.engine_api.backup_policy import asks_for_backups
+from stack.check.storage_rules import STORAGE_APART, STORAGE_GROUP, STORAGE_STAYS
 from stack.engine_api.host_paths import is_within
 from stack.translate.stack_spec import StackSpec
 
@@ -45,11 +39,10 @@ _SETUP_DIRECTORIES = ("/etc", "/docker-entrypoint-initdb.d")
 
 
 def kept_storage(project: Project, wanted: StackSpec) -> Iterator[Finding]:
-    """Yield findings on data that only one node has, and on groups."""
+    """Yield findings on the services that storage keeps together, or on one node."""
     by_name = {f"{wanted.name}_{part.name}": part for part in project.services}
     services = [one for one in _services(wanted) if one.id in by_name]
     storages = StorageMap(services)
-    yield from _of_mounts(services, by_name)
     for group in storages.groups:
         if len(group.services) > 1:
             yield _of_group(group, by_name)
@@ -70,34 +63,6 @@ def suits(constraints: Iterable[str], node: Mapping[str, Any]) -> bool:
     return node_fits(constraints, described)
 
 
-def _of_mounts(services: list[Service], parts: Mapping[str, ServicePart]) -> Iterator[Finding]:
-    """Yield at most one finding for each mount: no backup, or waiting for a node.
-
-    A use `is_binding` if the task must run on the one node that has the storage.
-    """
-    uses = [(parts[service.id], use) for service in services for use in uses_of(service)]
-    delivered = _delivered_volumes(services)
-    waited_for: set[Storage] = set()
-    for part, use in uses:
-        mount = part.mount_at(use.mount.target)
-        if use.is_of_step or mount is None or not use.is_binding:
-            continue
-        is_only_copy = _is_only_copy(use)
-        # The file has a bind mount where the request has a volume.
-        is_of_project = mount.text("type") == "bind" and use.storage.kind != "path"
-        is_data = not is_of_project or _is_data(use, has_files=use.storage.name in delivered)
-        can_lose_data = is_only_copy and use.is_written and is_data
-        if can_lose_data and part.is_database:
-            text = f"the database {part.name} has no backup, and is lost with its node"
-            yield VOLUME_MOVES.finding(mount.place, text)
-        elif is_of_project:
-            continue  # `project_paths` has a note about it
-        elif is_only_copy and not part.is_pinned and use.storage not in waited_for:
-            waited_for.add(use.storage)
-            text = f"{part.name} waits while the node with the data in {mount.text('source')}"
-            yield VOLUME_MOVES.finding(mount.place, f"{text} is away")
-
-
 def _of_staying(
     project: Project,
     services: list[Service],
@@ -106,7 +71,7 @@ def _of_staying(
 ) -> Iterator[Finding]:
     """Yield one note that names all services which data keeps on a node.
 
-    There is none for a single service or group, which the other findings describe.
+    There is none for a single service or group, as most stacks have one.
     """
     delivered = _delivered_volumes(services)
     groups = set()
@@ -132,13 +97,6 @@ def _keeps_on_node(service: ServicePart, use: Use, delivered: Collection[str]) -
         return False
     is_of_project = mount.text("type") == "bind" and use.storage.kind != "path"
     return not is_of_project or _is_data(use, has_files=use.storage.name in delivered)
-
-
-def _is_only_copy(use: Use) -> bool:
-    """Whether a mount has a volume without backups; volumes for single slots do not count."""
-    options = use.mount.volume_options
-    has_backups = options is not None and asks_for_backups(options.labels)
-    return use.storage.kind == "volume" and not use.is_of_slot and not has_backups
 
 
 def _services(wanted: StackSpec) -> Iterator[Service]:

@@ -63,8 +63,16 @@ RULES = (
     *FILE_RULES,
 )
 
-_RETIRED = frozenset({"volume-anonymous", "volume-external", "volume-replicas"})
-"""The IDs of rules that the managers' guard has replaced, which pipelines may still ignore."""
+_RETIRED = frozenset(
+    {
+        "backup-before-deploy",
+        "volume-anonymous",
+        "volume-external",
+        "volume-moves",
+        "volume-replicas",
+    }
+)
+"""The IDs of rules that the managers' guard or defaults have replaced; pipelines may ignore them."""
 
 _MARK = re.compile(r":(\d+)(?::(\d+))?: ")
 _STEP = re.compile(r"\[(\d+)\]|([^.\[\]]+)")

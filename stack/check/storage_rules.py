@@ -137,14 +137,6 @@ def program_of(service: ServicePart) -> Program:
     )
 
 
-VOLUME_MOVES = Rule(
-    "volume-moves",
-    Severity.NOTE,
-    "Local volume that keeps a service on its node",
-    "The data is on one node. If that fails, the task waits for it instead of starting empty.",
-    "back it up to another node with x-stack: {volumes: {backups: 1}} at the top of the file "
-    "(docs/guide/protect-data.md); before maintenance, move it with stack volume move",
-)
 STORAGE_GROUP = Rule(
     "storage-group",
     Severity.NOTE,
@@ -170,7 +162,7 @@ STORAGE_STAYS = Rule(
     'see "Why an application stays on one node" in docs/reference/volumes.md',
 )
 # `kept_storage` applies these.
-RULES += (VOLUME_MOVES, STORAGE_GROUP, STORAGE_APART, STORAGE_STAYS)
+RULES += (STORAGE_GROUP, STORAGE_APART, STORAGE_STAYS)
 
 
 @RULES.add(
@@ -198,44 +190,6 @@ def _restore_errors(project: Project) -> Found:
     for keys in (volume.below("x-stack") for volume in project.volumes.values()):
         if risk := restore_risk(keys.node):
             yield keys.at("restore"), risk
-
-
-@RULES.add(
-    "backup-before-deploy",
-    Severity.NOTE,
-    "Migration without a backup before it",
-    "A job can change a database for good, and a rollback restores no data unless the "
-    "deployment began with a backup.",
-    "add before_deploy: true to the volume's x-stack; stack rollback --with-data then undoes a "
-    "migration",
-)
-def _backup_before_deploy(project: Project) -> Found:
-    jobs = [one.name for one in project.services if one.below("x-stack").is_true("pre_deploy")]
-    jobs += sorted(project.awaited_jobs)
-    defaults = project.root.below("x-stack").below("volumes")
-    if not jobs or defaults.has("before_deploy"):
-        return
-    if defaults.number("backups"):
-        yield defaults.place, f"no backup is made before {jobs[0]} runs"
-    project_paths = (mount for _, mount, _ in _mounts(project, "bind"))
-    of_cron_jobs = _only_of_cron_jobs(project)  # such as dumps, whose restore undoes no migration
-    volumes = (volume for name, volume in project.volumes.items() if name not in of_cron_jobs)
-    for volume in (*volumes, *project_paths):
-        keys = volume.below("x-stack")
-        if keys.number("backups") and not keys.has("before_deploy"):
-            yield volume.at("x-stack"), f"no backup is made before {jobs[0]} runs"
-
-
-def _only_of_cron_jobs(project: Project) -> set[str]:
-    """Return the named volumes that a cron job mounts, and no other service."""
-    of_cron_jobs: set[str] = set()
-    of_others: set[str] = set()
-    for service, _, source in _mounts(project, "volume"):
-        if service.below("x-stack").has("schedule"):
-            of_cron_jobs.add(source)
-        else:
-            of_others.add(source)
-    return of_cron_jobs - of_others
 
 
 @RULES.add_for_services(

@@ -23,8 +23,6 @@ OF_SLOT = "volumes: {data: {name: 'd-{{.Task.Slot}}'}}"
 SHARED = "volumes: {data: {x-stack: {shared: true}}}"
 SCRATCH = "volumes: {data: {x-stack: {scratch: true}}}"
 TMPFS = "volumes: {data: {driver_opts: {type: tmpfs, device: tmpfs}}}"
-CRON_DUMP = "  dump: {image: 'd:1', volumes: ['data:/d'], x-stack: {schedule: '@hourly'}}\n"
-BACKED_UP = "volumes: {data: {x-stack: {backups: 1%s}}}"
 RESTORED = "volumes: {data: {x-stack: {backups: 1, dump: a, restore: %s}}}"
 SAME = "{type: bind, source: %s, target: /d, x-stack: {same_on_all_nodes: true}}"
 
@@ -83,14 +81,11 @@ FOUND = [  # rule, file, line
     ("bind-absolute", web("volumes: [/srv/data:/data]"), 4),
     ("restart-schedule", web("restart: always", "x-stack: {schedule: daily}"), 4),
     ("engine-socket", web("volumes: [/var/run/docker.sock:/var/run/docker.sock]"), 4),
-    ("volume-moves", web("volumes: [data:/data]", top="volumes: {data: }"), 4),
     (
         "volume-device",
         web("volumes: [data:/data]", top="volumes: {data: {driver_opts: {type: ext4, device: ./disk}}}"),
         5,
     ),
-    ("volume-moves", web("volumes: [data:/data]", MANY, top=SHARED), 4),
-    ("backup-before-deploy", web("x-stack: {pre_deploy: true}", top=BACKED_UP % ""), 5),
     ("restore-errors", web("volumes: [data:/d]", top=RESTORED % "psql -U postgres"), 5),
     ("restore-errors", web("volumes: [data:/d]", top=RESTORED % "[sh, -c, 'zcat | psql']"), 5),
     ("storage-group", pair("data:/d"), 4),
@@ -219,12 +214,6 @@ QUIET = [
     ("bind-absolute", web("volumes: [/etc/localtime:/etc/localtime:ro, /dev/log:/dev/log]")),
     ("engine-socket", web("volumes: [/var/run/docker.sock:/s]", PINNED)),
     ("bind-absolute", web(f"volumes: [{SAME % '/srv/d'}]")),
-    ("backup-before-deploy", web("volumes: [data:/d]", top=BACKED_UP % "")),
-    ("backup-before-deploy", web("x-stack: {pre_deploy: true}", top=CRON_DUMP + BACKED_UP % "")),
-    (
-        "backup-before-deploy",
-        web("x-stack: {pre_deploy: true}", top=BACKED_UP % ", before_deploy: true"),
-    ),
     ("restore-errors", web("volumes: [data:/d]", top=RESTORED % "psql -v ON_ERROR_STOP=1")),
     ("not-applied", web("volumes: [data:/d]", top=RESTORED % "psql")),
     ("bind-relative", web(f"volumes: [{SAME % './d'}]")),
@@ -235,11 +224,6 @@ QUIET = [
     ("storage-group", pair("data:/d", top=ON_DEVICE)),
     ("storage-apart", pair("data:/d", on("node.hostname != a"), on("node.hostname == b"))),
     ("storage-apart", pair("data:/d", on("node.hostname == a"), on("node.role == worker"))),
-    ("volume-moves", web("volumes: [data:/data]", PINNED, top="volumes: {data: }")),
-    (
-        "volume-moves",
-        web("volumes: [data:/d]", top="volumes: {data: {driver_opts: {type: nfs, device: ':/x'}}}"),
-    ),
     (
         "port-taken",
         web("ports: ['8080:80', '8081:80']") + "  api: {image: api:1, ports: ['8080:80/udp']}\n",
@@ -264,7 +248,6 @@ QUIET = [
     ("hostname", web("hostname: 'web-{{.Task.Slot}}'", MANY)),
     ("hostname-service", web("hostname: www", MANY)),
     ("hostname-service", web("hostname: web")),
-    ("volume-moves", web("volumes: [data:/d]", top=ON_DEVICE)),
     ("bind-absolute", web("volumes: [data:/d]", PINNED, top=ON_DEVICE)),
     ("network-driver", web("networks: [n]", top="networks: {n: {driver: bridge}}")),
     ("healthcheck-start", database("postgres:17", "test: pg_isready")),
@@ -461,39 +444,12 @@ def test_a_note_that_fits_most_services_is_given_once(rule: str) -> None:
     assert "web, worker" in found.message
 
 
-@pytest.mark.parametrize("more", ["", PINNED])
 @pytest.mark.parametrize("mount", ["data:/d", "./data:/d"])
-def test_a_database_is_led_to_backups_and_never_to_scratch(mount: str, more: str) -> None:
-    text = web(f"volumes: [{mount}]", more, top="volumes: {data: }").replace("nginx", "postgres")
-    found = {one.rule: one.instead for one in look(text)}
-    assert "x-stack: {volumes: {backups: 1}}" in found["volume-moves"]
-    assert "scratch" not in str(found)
-
-
-@pytest.mark.parametrize("keys", ["backups: 1", "offsite: true"])
-@pytest.mark.parametrize("image", ["nginx", "postgres"])
-def test_a_volume_with_backups_gets_no_note(image: str, keys: str) -> None:
-    named = web("volumes: [data:/d]", top=f"volumes: {{data: {{x-stack: {{{keys}}}}}}}")
-    path = web(f"volumes: [{{type: bind, source: ./d, target: /d, x-stack: {{{keys}}}}}]")
-    for text in (named, path):
-        assert {one.rule for one in look(text.replace("nginx", image))} <= {"bind-relative"}
-
-
-def test_the_files_of_a_project_are_no_database_without_a_backup(tmp_path: Path) -> None:
-    for name in ("init.sql", "db.conf", "rows/old"):
-        (tmp_path / name).parent.mkdir(exist_ok=True)
-        (tmp_path / name).write_text("text")
-    mounts = (
-        "./init.sql:/docker-entrypoint-initdb.d/init.sql, ./db.conf:/conf/db.conf,"
-        " ./rows:/var/lib/postgresql/data"
-    )
-    file = SourceFile(f"{tmp_path}/compose.yml", mounted_in("postgres:17", mounts).encode())
-    found = check(Source((file,), str(tmp_path), {}, "/home/u"))
-    assert [one.path for one in found if one.rule == "volume-moves"] == ["services.web.volumes[2]"]
-
-
-def test_a_volume_of_several_services_is_said_once_to_keep_them() -> None:
-    assert [one.rule for one in look(pair("data:/d"))].count("volume-moves") == 1
+def test_a_database_without_keys_for_backups_gets_no_advice_on_its_data(mount: str) -> None:
+    text = web(f"volumes: [{mount}]", top="volumes: {data: }").replace("nginx", "postgres")
+    found = look(text)
+    assert {one.rule for one in found} <= {"bind-relative"}
+    assert "scratch" not in str([one.instead for one in found])
 
 
 def test_swarm_cronjob_at_the_engine_of_a_manager_is_to_be_removed() -> None:
