@@ -376,6 +376,7 @@ def _with_history_of(home: VolumeHome, former: VolumeHome) -> VolumeHome:
         origin=former.origin,
         replaced=former.replaced,
         keepers=former.keepers,
+        has_default_backups=former.has_default_backups,
         restore_test=former.restore_test,
         content=former.content,
         databases=former.databases,

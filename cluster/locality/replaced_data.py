@@ -36,6 +36,14 @@ def note_replaced(tx: Transaction, former: Mapping[str, VolumeHome], names: Iter
             source = records[origin.generation]
             records[origin.generation] = replace(source, kept_to=origin.taken_at)
         _write(tx, name, records.values())
+        if former[name].has_default_backups:
+            note_default_backups(tx, name)
+
+
+def note_default_backups(tx: Transaction, name: str) -> None:
+    """Record that no file has asked for the backups of a volume, so that they go with it."""
+    if (home := homes_of(tx.state).get(name)) is not None:
+        set_home(tx, name, replace(home, has_default_backups=True))
 
 
 def note_copy(tx: Transaction, backup: VolumeBackup, *, is_of_replaced: bool) -> None:

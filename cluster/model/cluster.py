@@ -15,6 +15,7 @@ from cluster.model.services.container import Driver
 from cluster.model.spec_struct import Labels, ObjectStruct, SpecStruct, always
 from cluster.model.units import SECOND_NS, DurationNs, Timestamp, Uint64
 from cluster.model.volumes.backup_pin import BackupPin
+from cluster.model.volumes.discarded_data import DiscardedData
 from cluster.model.volumes.offsite import Offsite
 from cluster.model.volumes.volume import AnonymousVolume, PathHome, VolumeHome
 from cluster.model.volumes.volume_exchange import VolumeExchange
@@ -190,6 +191,7 @@ class Cluster(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="cluster", 
     volume_exchanges: tuple[VolumeExchange, ...] = ()  # written by restores
     left_volumes: tuple[LeftVolume, ...] = ()  # written by recoveries and by `cluster.locality`
     backup_pins: tuple[BackupPin, ...] = ()  # oldest first; written by `cluster.features.backups`
+    discarded_data: tuple[DiscardedData, ...] = ()  # written by `cluster.features.backups`
     receivers: Mapping[str, AlertReceiver] = {}  # by name
     token_debts: Mapping[TokenId, Timestamp] = {}  # written by `cluster.api.tokens.token_time`
     log_retention: LogRetention = LogRetention()  # written by `cluster.features.logs`

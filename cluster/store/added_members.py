@@ -47,6 +47,9 @@ PASSED_OVER: Final = frozenset(
         "VolumeBackup.lacks_keys",  # the next report of its node has it again
         "VolumeHome.move_error",  # the next attempt stores it again
         "Service.has_default_backups",  # the doctor warns, and the next deployment sets it again
+        "BackupPin.optional",  # a rollback still names the volumes that it leaves unchanged
+        "Cluster.discarded_data",  # without these two, backups stay until a user removes them
+        "VolumeHome.has_default_backups",
         "StackRevision.inputs",  # the stack's next deployment sends them again
     }
 )

@@ -15,7 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.errors import InvalidArgument
-from cluster.locality.storage import Storage, StorageGroup, StorageMap, Use, uses_of
+from cluster.locality.storage import StorageGroup, StorageMap, Use, uses_of
 from cluster.model.ids import NodeId, ServiceId
 from cluster.model.meta import Meta
 from cluster.model.nodes.constraint import node_fits, parse

@@ -72,7 +72,7 @@ _RETIRED = frozenset(
         "volume-replicas",
     }
 )
-"""The IDs of rules that the managers' guard or defaults have replaced; pipelines may ignore them."""
+"""The IDs of rules that the guard or a default has replaced, which pipelines may still ignore."""
 
 _MARK = re.compile(r":(\d+)(?::(\d+))?: ")
 _STEP = re.compile(r"\[(\d+)\]|([^.\[\]]+)")

@@ -84,7 +84,7 @@ lock_options = option_group(
     click.option(
         "--no-backup",
         is_flag=True,
-        help="Do not back up the volumes that have before_deploy, for example to repair a database "
+        help="Do not back up volumes before a new image or a job, for example to repair a database "
         "that does not start.",
     ),
     wait_lock_option,

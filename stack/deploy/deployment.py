@@ -16,7 +16,7 @@ not this process lives to see it.  Without it the client judges by the same rule
 (`stack.engine_api.rollout_rules`) and leaves a failed deployment as it is, except for what
 `domain_rollback` undoes.
 
-Volumes with ``before_deploy`` are backed up under the lease, before anything is changed.
+Volumes are backed up under the lease, before anything is changed (`volume_backups`).
 
 With `prune`, objects that the files no longer name are removed last, once all services run.  A
 pruned service whose published port a new service takes keeps the port until then. If the two cannot
@@ -39,7 +39,12 @@ from stack.deploy.data.path_table import (
     record_paths,
     take_over,
 )
-from stack.deploy.data.volume_backups import back_up, noting_way_back_with_data, volumes_at_risk
+from stack.deploy.data.volume_backups import (
+    back_up,
+    default_volumes,
+    noting_way_back_with_data,
+    volumes_at_risk,
+)
 from stack.deploy.events import AnyEvent, WarningEvent
 from stack.deploy.images.image_pulls import pull_job_images, pull_new_images
 from stack.deploy.inputs.project_stack import ProjectStack
@@ -161,7 +166,7 @@ class Deployment:
         self._prunes = options.plan.prune if options.plan is not None else options.stack.prune
         self._managers_prune = options.stack.atomic and self._prunes  # once the rest has succeeded
         self._service_ids: Collection[str] = ()  # of the described services, once they are applied
-        self._has_backup = False  # of the volumes with `before_deploy`
+        self._has_backup = False  # of the data that the steps may change
 
     def run(self) -> None:
         """Deploy the described stack, and wait until it runs unless detached.
@@ -239,8 +244,15 @@ class Deployment:
         return self._compare()
 
     def _back_up(self, lease: StackLease, found: Comparison) -> None:
-        """Back up the volumes with ``before_deploy`` whose data the steps may change."""
-        volumes = volumes_at_risk(self._wanted, found.observed, found.steps)
+        """Back up the volumes whose data the steps may change."""
+        client = self._client
+        wanted = self._wanted
+
+        def ask_for_default() -> list[str]:
+            is_wanted = lease.is_kept and not self._options.stack.no_backup
+            return default_volumes(client, wanted.name) if is_wanted else []
+
+        volumes = volumes_at_risk(wanted, found.observed, found.steps, ask_for_default)
         if volumes is None:
             return
         if self._options.stack.no_backup:
@@ -248,9 +260,7 @@ class Deployment:
             self._notify(WarningEvent(message=message))
             return
         self._check_accepted(found)  # a deployment that is refused must not pause a database
-        name = self._wanted.name
-        notify = self._notify
-        self._has_backup = back_up(self._client, name, volumes, lease.token, notify, self._poller)
+        self._has_backup = back_up(client, wanted, volumes, lease.token, self._notify, self._poller)
 
     def _store(self, found: Comparison) -> None:
         """Give the managers the images and the large paths that the services need."""

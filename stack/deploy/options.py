@@ -19,5 +19,5 @@ class StackOptions(msgspec.Struct, frozen=True):
 
     prune: bool = False  # remove objects that the files do not name
     atomic: bool = False  # roll all services back if one fails
-    no_backup: bool = False  # of the volumes with `before_deploy`
+    no_backup: bool = False  # of the volumes, before a new image or a job
     wait_s: float = 0.0  # for another deployment of the stack to end

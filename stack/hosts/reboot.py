@@ -270,13 +270,21 @@ class Reboot:
             return
         self._wait_for_volumes(one)
         listed = self._with_backups(reboot_rules.volumes_in_use(self._snapshot(), one.id))
-        if listed and self._request.backs_up:
-            self._host(one).say("backing up its volumes")
+        listed = reboot_rules.to_back_up(listed)
+        if not listed or not self._request.backs_up:
+            return
+        self._host(one).say("backing up its volumes")
+        if asked_for := [backups for backups in listed if not backups.get("IsDefault")]:
             try:
-                self._jobs.back_up(listed)
+                self._jobs.back_up(asked_for)
             except StackError as error:
                 error.add_note("With --no-backup, the host reboots without a new backup.")
                 raise
+        if default := [backups for backups in listed if backups.get("IsDefault")]:
+            try:
+                self._jobs.back_up(default)
+            except StackError as error:
+                self._host(one).say(f"warning: it reboots without a new backup: {error}")
 
     def _back_up_stopped(self, one: Member) -> None:
         """Add the last writes to the backups. To give up now would double the outage."""
@@ -284,7 +292,8 @@ class Reboot:
             return
         now = self._snapshot()
         names = {volume["Name"] for volume in now.data.volumes}
-        if listed := reboot_rules.stopped_volumes(now, one.id, self._with_backups(names)):
+        renewable = reboot_rules.to_back_up(self._with_backups(names))
+        if listed := reboot_rules.stopped_volumes(now, one.id, renewable):
             self._host(one).say("backing up the last writes")
             try:
                 self._jobs.back_up(listed)

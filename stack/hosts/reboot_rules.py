@@ -97,6 +97,19 @@ def volumes_to_move(now: Snapshot, node_id: str) -> list[str]:
     return [one["Name"] for one in data if bound.isdisjoint(one["Services"])]
 
 
+def to_back_up(listed: Sequence[Json]) -> list[Json]:
+    """Return those of some backups, listed as in ``Copies``, that a reboot renews.
+
+    A default one must be on another node and in order, or it could hold the reboot up for hours.
+    """
+
+    def is_quick(backups: Json) -> bool:
+        has_basis = any(one["IsRenewed"] and not one.get("IsOnOwnNode") for one in backups["Kept"])
+        return bool(backups["Wanted"]) and has_basis and not backups.get("Error")
+
+    return [one for one in listed if not one.get("IsDefault") or is_quick(one)]
+
+
 def stopped_volumes(now: Snapshot, node_id: str, listed: Sequence[Json]) -> list[Json]:
     """Return those of some backups, listed as in ``Copies``, that an emptied node can renew.
 

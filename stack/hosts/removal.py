@@ -328,8 +328,10 @@ def _deletable_backups_on(listed: Json, node_id: str | None) -> dict[str, int]:
         on_all_nodes = (*backups["Kept"], *backups.get("Older", ()))
         here = [backup for backup in on_all_nodes if backup["NodeID"] == node_id]
         # A stale backup, or one from before the volume shrank, may have data that the volume lacks.
+        # A default one counts only if the managers warn of its volume.
+        needed = [kept for kept in here if backups.get("Error") or not kept.get("IsSpare")]
         may_be_last = any(
-            not kept["IsRenewed"] or BEFORE_SHRINKING in kept.get("KeptAs", ()) for kept in here
+            not kept["IsRenewed"] or BEFORE_SHRINKING in kept.get("KeptAs", ()) for kept in needed
         )
         if here and not may_be_last:
             spare[backups["Name"]] = len(here) - 1

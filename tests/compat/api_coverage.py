@@ -307,6 +307,7 @@ OWN_OPERATIONS: dict[str, str] = {
         "e2e/backups/test_backups.py::"
         "test_backups_begin_with_a_deployment_survive_kills_and_stay_until_they_are_removed"
     ),
+    "GET /stacks/{name}/backups": _DATA_ROLLBACK,
     "POST /stacks/{name}/backups": _DATA_ROLLBACK,
     "GET /stacks/{name}/data-rollback": _DATA_ROLLBACK,
     "POST /stacks/{name}/data-rollback/job": _DATA_ROLLBACK,

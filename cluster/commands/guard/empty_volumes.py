@@ -16,6 +16,7 @@ from cluster.model.services.container import Mount
 from cluster.model.services.cron import time_text
 from cluster.model.services.service import Service
 from cluster.model.tasks.volume_mounts import all_mounts, is_temporary, volumes_of_service
+from cluster.store.discarded_backups import is_discarded
 from cluster.store.state import ClusterState
 from stack.engine_api.backup_policy import ID_CHARACTERS
 from stack.engine_api.losses import Loss
@@ -99,7 +100,8 @@ def _backups_text(state: ClusterState, name: str) -> str:
     text = f"volume {name} starts empty, although it has"
     kept = (one for node in state.nodes.find("copy", name) for one in node.backups)
     # An empty backup counts too: its restore brings back the anonymous volumes within the volume.
-    usable = [one for one in kept if one.volume == name and not one.is_damaged]
+    intact = (one for one in kept if one.volume == name and not one.is_damaged)
+    usable = [one for one in intact if not is_discarded(state, one)]
     if usable:
         newest = max(usable, key=lambda one: one.taken_at)
         return (

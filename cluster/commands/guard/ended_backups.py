@@ -2,7 +2,8 @@
 
 The managers compare the specs, because the cause is often one that the client cannot see: it lacks
 a file, or it is Docker's client, which ignores ``x-stack``. A volume that the stack no longer uses
-needs no backups; `left_data` guards its data.
+needs no backups; `left_data` guards its data. One that gets the default policy in place of its own
+loses only what that policy lacks.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -11,10 +12,13 @@ from typing import NamedTuple
 from cluster.commands.guard.service_change import ServiceChange
 from cluster.locality.homes import homes_of
 from cluster.locality.storage import Use, uses_of
+from cluster.model.nodes.one_node import is_tied_to_one_node
 from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
 from cluster.model.tasks.volume_mounts import mounts_of, slots_of
-from cluster.model.volumes.mount_policy import policy_of
+from cluster.model.volumes.mount_policy import DEFAULT_POLICY, policy_of
+from cluster.store.reached_release import has_reached
+from cluster.store.state import ClusterState
 from stack.engine_api.backup_policy import ALL_VOLUMES, BACKUPS_LABEL, BackupPolicy
 from stack.engine_api.losses import Loss, names_in_files
 
@@ -47,14 +51,42 @@ def ended_backups(change: ServiceChange) -> Iterator[Loss]:
         is_gone = not change.running_before and name not in homes_of(change.before)
         if not own or is_gone or any(map(_follows_dump, new)):
             continue
-        if ended := list(_unasked(old, new, own, change.no_failover)):
-            keys = ", ".join(one.key for one in ended)
+        if _gets_default(change.state, new):
+            ended = list(_beyond_default(old, own, change.no_failover))
+        else:
+            ended = list(_unasked(old, new, own, change.no_failover))
+        if ended:
+            keys = ", ".join(dict.fromkeys(key for one in ended for key in one.key.split(", ")))
             text = (
                 f"volume {name} loses its {' and '.join(one.protection for one in ended)}: deploy"
                 " with the file that asks for that, such as compose.stackyard.yaml, or write"
                 f" `{keys}` under the volume's `x-stack`"
             )
             yield Loss("backup", name, text, names_in_files(change.stack, name))
+
+
+def _gets_default(state: ClusterState, mounts: Sequence[_Mounted]) -> bool:
+    """Whether the default policy backs up a volume, on the nodes that a policy could use."""
+    if any(one.policy.is_wanted or one.policy.is_off or not one.use.is_binding for one in mounts):
+        return False
+    services = [mounted.service for mounted in mounts]
+    is_recorded = all(service.has_default_backups for service in services)
+    return is_recorded and has_reached(state, "0.8.0") and not is_tied_to_one_node(services)
+
+
+def _beyond_default(
+    old: Sequence[_Mounted], own: Sequence[_Mounted], no_failover: frozenset[str] | None
+) -> Iterator[_Ended]:
+    """Yield what the `old` mounts have and the default policy lacks."""
+    policies = [mounted.policy for mounted in old if mounted.policy.is_wanted]
+    if any(one.dump for one in policies):
+        yield _Ended("dumps", "backups: 1")
+    elif any(one.backups > DEFAULT_POLICY.backups for one in policies):
+        yield _Ended("backups on several nodes", "backups: 1")
+    elif any(one.every_s < DEFAULT_POLICY.every_s for one in policies):
+        yield _Ended("frequent backups", "backups: 1")
+    if _fails_over(old) and not any(_declines(mounted, no_failover) for mounted in own):
+        yield _Ended("failover", "backups: 1, failover_after: never")
 
 
 def _unasked(

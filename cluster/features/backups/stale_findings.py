@@ -7,6 +7,7 @@ backups any more. `rules.expiry` says which of them expire.
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
+from cluster.features.backups.rules.discards import is_spare, is_unwanted
 from cluster.features.backups.rules.expiry import STALE_DAYS, expiry_of
 from cluster.features.backups.rules.groups import (
     backed_up_names,
@@ -31,11 +32,14 @@ from stack.engine_api.wording import format_size
 def stale_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
     """Yield the newest such backup of each volume on each node.
 
-    If the volume's backups go on, the warning becomes a note after `STALE_DAYS`.
+    If the volume's backups go on, the warning becomes a note after `STALE_DAYS`. Default backups
+    of data that still exists, as after `stack down`, deserve neither.
     """
     backed_up = backed_up_names(state)
     stale: defaultdict[str, list[tuple[Node, VolumeBackup]]] = defaultdict(list)
     for node, backup in sorted(removable_backups(state), key=lambda kept: kept[1].taken_at):
+        if is_unwanted(state, backup) or is_spare(state, backup):
+            continue
         until = expiry_of(state, backup)
         will_expire = until is not None and now < until and backup.volume in backed_up
         if not will_expire and not is_held(state, backup):  # a held one has a finding of its own

@@ -38,6 +38,7 @@ class BackupPin(ObjectStruct, frozen=True, kw_only=True, gc=False):
     revision_id: RevisionId = RevisionId("")
     has_succeeded: bool = False
     unnamed: tuple[str, ...] = ()  # volumes that have only joined the run of a manual backup
+    optional: tuple[str, ...] = ()  # volumes that its deployment has gone on without, if need be
 
     @property
     def is_of_resting_data(self) -> bool:

@@ -256,6 +256,7 @@ class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
     setbacks: tuple[Setback, ...] = ()
     failover: Failover | None = None  # the last one
     old_copies: tuple[LeftVolume, ...] = ()  # see `cluster.locality.old_copies`
+    has_default_backups: bool = False  # no file has asked for them, so they go with the volume
     has_vanished: bool = False  # the volume had files, and is gone from the node's engine
 
     def descends_from(self, backup: VolumeBackup) -> bool:

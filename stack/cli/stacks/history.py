@@ -177,7 +177,7 @@ _data_options = option_group(
         "--partial",
         "is_partial",
         is_flag=True,
-        help="With --with-data: go on if a volume with before_deploy has no backup of the "
+        help="With --with-data: go on if a volume has got no backup of the "
         "revision, and leave its data as it is.",
     ),
     click.option(

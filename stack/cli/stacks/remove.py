@@ -165,8 +165,9 @@ def down(
 ) -> None:
     """Remove the stack of the project in this directory, dependents first, or some of its services.
 
-    Backups, external volumes and the data in mounted paths are kept, even with -v. A preview is
-    removed with all its data, as by 'stack rm'; without a terminal, that needs -p, -v or --yes.
+    With -v, default backups go with their volumes. Backups that a file or a user has asked for,
+    external volumes and the data in mounted paths are kept. A preview is removed with all its data,
+    as by 'stack rm'; without a terminal, that needs -p, -v or --yes.
     """
     stack = stack_here(_NAME_THE_STACK)
     if not names and find_preview(client, stack):

@@ -1,4 +1,7 @@
-"""Backs up the volumes with ``before_deploy`` before a deployment that may change their data.
+"""Backs up volumes before a deployment that may change their data.
+
+The specs show which volumes have ``before_deploy``, and the managers say which have their default
+policy. Only the former can fail a deployment.
 
 The managers keep such a backup for the revision that the deployment leaves, and `data_rollback`
 returns to both.
@@ -21,6 +24,7 @@ from stack.engine.payloads import Json
 from stack.engine_api.backup_policy import (
     BACKUPS_LABEL,
     BEFORE_DEPLOY_LABEL,
+    BackupPolicy,
     data_rollback_command,
     defaults_in,
     policy_in,
@@ -28,7 +32,7 @@ from stack.engine_api.backup_policy import (
 from stack.engine_api.extensions import schedule_in
 from stack.engine_api.rollout_rules import AS_ROLLED_BACK, BACK_AFTER_FAILURE, PRUNED
 from stack.engine_api.well_known import EXTENSION_LABEL
-from stack.errors import NotConverged, StackError
+from stack.errors import EngineError, NotConverged, StackError
 from stack.translate.stack_spec import StackSpec
 
 _NOT_DEPLOYED = "nothing was deployed for lack of a backup; --no-backup deploys without one"
@@ -38,31 +42,39 @@ class AtRisk(NamedTuple):
     """The volumes to back up before a deployment.
 
     Only a deployed policy makes backups. So the managers pass over the `optional` volumes, with a
-    warning, if this deployment is the first to ask for theirs.
+    warning, if they have had none so far, not even the default.
     """
 
     required: list[str]
     optional: list[str]
+    default: Sequence[str] = ()
+    is_asked_for: bool = True  # a file says ``before_deploy``
 
     def __str__(self) -> str:
         """Name the volumes for users."""
-        return ", ".join(sorted((*self.required, *self.optional))) or "anonymous volumes"
+        names = {*self.required, *self.optional, *self.default}
+        return ", ".join(sorted(names)) or "anonymous volumes"
+
+
+def default_volumes(client: EngineClient, stack: str) -> list[str]:
+    """Return the volumes that the managers back up by default; other servers have none."""
+    try:
+        return list(client.request("GET", _path_of(stack))["Default"])
+    except EngineError:
+        return []
 
 
 def volumes_at_risk(
-    wanted: StackSpec, observed: ObservedStack, steps: Sequence[Step]
+    wanted: StackSpec,
+    observed: ObservedStack,
+    steps: Sequence[Step],
+    ask_for_default: Callable[[], Sequence[str]],
 ) -> AtRisk | None:
-    """Return the volumes with ``before_deploy``, if the steps may change data for good.
+    """Return the volumes to back up, if the steps may change data for good.
 
     Any new image and any job may do that: a database is changed over the network, by services that
     do not mount its volume.
     """
-    deployed = {name: service["Spec"] for name, service in observed.services.items()}
-    specs = [*(deployed | {spec["Name"]: spec for spec in wanted.services}).values()]
-    protected = _sources_with(BEFORE_DEPLOY_LABEL, specs)
-    has_defaults = any(defaults_in(spec.get("Labels")).before_deploy for spec in specs)
-    if not protected and not has_defaults:
-        return None
     changes = [
         step for step in steps if step.kind == "service" and step.action in ("create", "update")
     ]
@@ -70,15 +82,22 @@ def volumes_at_risk(
     has_pre_deploy = any(step.name in wanted.pre_deploy for step in changes)
     if not (renewed or has_pre_deploy or any(_runs_again(step, observed) for step in changes)):
         return None
+    deployed = {name: service["Spec"] for name, service in observed.services.items()}
+    specs = [*(deployed | {spec["Name"]: spec for spec in wanted.services}).values()]
+    protected = _sources_with(BEFORE_DEPLOY_LABEL, specs)
+    has_block = any(defaults_in(spec.get("Labels")).before_deploy for spec in specs)
+    default = ask_for_default()
+    if not protected and not has_block:
+        return AtRisk([], [], default, is_asked_for=False) if default else None
     required = protected & _sources_with(BACKUPS_LABEL, deployed.values())
-    if not has_defaults:  # the user may have added the volume's own key for this very release
+    if not has_block:  # the user may have added the volume's own key for this very release
         required |= protected if has_pre_deploy else _sources_with(BEFORE_DEPLOY_LABEL, renewed)
-    return AtRisk(sorted(required), sorted(protected - required))
+    return AtRisk(sorted(required), sorted(protected - required), default)
 
 
 def back_up(
     client: EngineClient,
-    stack: str,
+    wanted: StackSpec,
     volumes: AtRisk,
     lease: str,
     notify: Callable[[AnyEvent], None],
@@ -87,26 +106,33 @@ def back_up(
     """Back up volumes under a stack's lease; return False if none has data yet.
 
     Raises:
-        StackError: there is no backup, and so nothing may be deployed.
+        StackError: a file asks for a backup and there is none, so nothing may be deployed.
     """
-    path = f"/stacks/{quote(stack, safe='')}/backups"
+    body = {
+        "Volumes": volumes.required,
+        "Optional": volumes.optional,
+        "Declined": _declined(wanted.services),
+        "Images": sorted({_image(spec) for spec in wanted.services}),
+        "Lease": lease,
+    }
     try:
-        body = {"Volumes": volumes.required, "Optional": volumes.optional, "Lease": lease}
-        answer = client.request("POST", path, body=body)
-        job_id = answer["ID"]
+        answer = client.request("POST", _path_of(wanted.name), body=body)
         if passed_over := answer.get("PassedOver"):
             message = (
                 f"{', '.join(passed_over)}: no backup yet, as backups begin with this deployment"
             )
             notify(WarningEvent(message=message))
-        if job_id:
+        if answer["ID"]:
             made = AtRisk(answer.get("Volumes", volumes.required), [])
             notify(BackupEvent(message=f"Backing up {made} before the deployment"))
-            follow_backup_job(client, job_id, notify, poller)
+            follow_backup_job(client, answer["ID"], notify, poller)
     except StackError as error:
-        error.add_note(_NOT_DEPLOYED)
-        raise
-    return bool(job_id)
+        if volumes.is_asked_for:
+            error.add_note(_NOT_DEPLOYED)
+            raise
+        notify(WarningEvent(message=f"deploying without a backup of {volumes}: {error}"))
+        return True
+    return bool(answer["ID"])
 
 
 def follow_backup_job(
@@ -185,15 +211,28 @@ def _deployments_after(history: Iterable[Json], number: int) -> int:
     return sum(not revision["Message"].startswith(endings) for revision in later)
 
 
+def _path_of(stack: str) -> str:
+    return f"/stacks/{quote(stack, safe='')}/backups"
+
+
+def _declined(specs: Iterable[Json]) -> list[str]:
+    """Return the volumes whose mounts say ``backups: 0``."""
+    return sorted({source for source, _, policy in _policies(specs) if policy.is_off})
+
+
 def _sources_with(label: str, specs: Iterable[Json]) -> set[str]:
     """Return the volumes that get backups on nodes, and whose mounts have a label."""
-    found = set()
+    mounted = _policies(specs)
+    return {source for source, labels, policy in mounted if label in labels and policy.backups}
+
+
+def _policies(specs: Iterable[Json]) -> Iterator[tuple[str, Json, BackupPolicy]]:
+    """Yield the source, the labels and the policy of each mount that has one."""
     for mount in (mount for spec in specs for mount in _mounts(spec)):
         labels = (mount.get("VolumeOptions") or {}).get("Labels") or {}
         with contextlib.suppress(msgspec.DecodeError):  # Docker Swarm stores any label
-            if label in labels and policy_in(labels).backups:
-                found.add(mount["Source"])
-    return found
+            if BACKUPS_LABEL in labels:
+                yield mount.get("Source", ""), labels, policy_in(labels)
 
 
 def _runs_again(step: Step, observed: ObservedStack) -> bool:

@@ -131,7 +131,7 @@ class ProjectSwitch:
         options = DeployOptions(
             images=StoredImages(self._stored),
             waiting=WaitOptions(server.timeout_s, _STABLE_S, is_detached=True),
-            stack=StackOptions(atomic=True, no_backup=True),  # only a deployed service has backups
+            stack=StackOptions(atomic=True, no_backup=True),  # Compose has had the data so far
         )
         wanted = placement.held_on(wanted, self._held, self._node_id)
         wanted = with_host_names(wanted, facts)

@@ -1,6 +1,6 @@
 """Names the data of services that were removed since a migration, such as the old front proxy.
 
-It has no backups, so ``stack cluster doctor --if-lost`` counts it as lost. It cannot be removed
+It gets no backups, so ``stack cluster doctor --if-lost`` reports it. It cannot be removed
 before ``--finish``, as the old containers mount it, and ``--undo`` needs it.
 """
 

@@ -173,8 +173,8 @@ def inspect(client: EngineClient, names: tuple[str, ...], *, form: str) -> None:
 def rm(client: EngineClient, names: tuple[str, ...], *, node: str, yes: bool) -> None:
     """Remove volumes with their data, from all nodes or from one.
 
-    Fails if a container uses the volume, unless its task has ended. Its old copies are removed too.
-    Backups are kept, and so is a directory that a volume has taken over.
+    Fails if a container uses the volume, unless its task has ended. Its old copies and its default
+    backups are removed too. Other backups are kept, and so is a directory that it has taken over.
 
     If you pass the path of a bind mount that no service uses any more, the cluster forgets which
     node has it. The files are not deleted.

@@ -6,9 +6,11 @@ from typing import Any
 
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.features.backups.convert import backups_json
+from cluster.features.backups.leader.discards import remove_discarded
 from cluster.features.backups.leader.offsite_tests import OffsiteTests
 from cluster.features.backups.leader.pinned_runs import PinnedRuns
 from cluster.features.backups.leader.recovery import VolumeRecovery
+from cluster.features.backups.leader.release_backups import ReleaseBackups
 from cluster.features.backups.leader.repositories import Repositories
 from cluster.features.backups.leader.resting_backups import RestingBackups
 from cluster.features.backups.leader.restore_room import RestoreRoom
@@ -17,7 +19,9 @@ from cluster.features.backups.leader.restores import Restores
 from cluster.features.backups.leader.rollbacks import Rollbacks
 from cluster.features.backups.leader.runs import BackupRuns
 from cluster.features.backups.leader.staging import Staging
-from cluster.features.backups.rules.groups import BackupGroup
+from cluster.features.backups.rules.deployments import ReleaseVolumes
+from cluster.features.backups.rules.discards import note_removal
+from cluster.features.backups.rules.groups import volumes_in
 from cluster.features.backups.rules.lost_volumes import lost_with
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.leader.transfers import Report
@@ -51,6 +55,7 @@ class BackupControl:
         self._volumes = volumes
         self.runs = BackupRuns(store, requests, clock, new_id)
         self._pinned_runs = PinnedRuns(store, self.runs, clock, new_id)
+        self.releases = ReleaseBackups(store, self.runs, clock)
         self._tests = RestoreTests(store, requests, self.runs, clock, new_id)
         self.repositories = repositories
         self._offsite_tests = OffsiteTests(
@@ -65,7 +70,10 @@ class BackupControl:
         volumes.loops += partial(self.recovery.run, self._fail_over), self._tests.run, self.runs.run
         volumes.loops += self._pinned_runs.run, self._offsite_tests.run
         volumes.loops += self.resting.run, self.rollbacks.run
+        volumes.loops.append(partial(remove_discarded, store, self.runs.removals, clock))
         volumes.listings.append(_listing)
+        volumes.around_removal.append(self.runs.giving_way.needed)
+        volumes.on_removal.append(note_removal)
 
     def back_up(self, names: Sequence[str], keep_s: int | None = None) -> str:
         """Begin to back up the groups of volumes, and keep that for `keep_s` or the default."""
@@ -74,27 +82,31 @@ class BackupControl:
     def back_up_revision(
         self,
         revision: StackRevision,
-        groups: Sequence[BackupGroup],
+        volumes: ReleaseVolumes,
         occasion: Occasion,
         pin_id: str,
         token: DeployToken | None,
     ) -> str:
-        """Begin to back up groups as the data of a revision.
+        """Begin to back up volumes as the data of a revision.
 
-        A volume has one such job at a time. A pipeline that was cancelled and started again follows
-        the job of its first run.
+        A required volume has one such job at a time. A pipeline that was cancelled and started
+        again follows the job of its first run.
         """
-        names = tuple(name for group in groups for name in group.names)
-        first_names = [group.names[0] for group in groups]
-        work = partial(self._pinned_runs.run_for_revision, revision, first_names, occasion, pin_id)
+        names = tuple(name for name in volumes_in(volumes.groups) if name not in volumes.optional)
+        work = partial(self.releases.back_up, revision, volumes, occasion, pin_id)
         purpose = f"back up {names} of {revision.id} for {token.id if token else ''}"
         return self._volumes.start(names, work, purpose, token=token)
 
     def back_up_removed(
-        self, stack: str, names: Sequence[str], required: Sequence[str], token: DeployToken | None
+        self,
+        stack: str,
+        names: Sequence[str],
+        required: Sequence[str],
+        defaults: Sequence[str],
+        token: DeployToken | None,
     ) -> str:
         """Begin to back up the volumes of a removed stack, before it is deployed again."""
-        work = partial(self.resting.back_up_removed, stack, names, required)
+        work = partial(self.resting.back_up_removed, stack, names, required, defaults=defaults)
         purpose = f"back up {names} of {stack} with {required} for {token.id if token else ''}"
         return self._volumes.start(tuple(names), work, purpose, token=token)
 

@@ -127,7 +127,9 @@ class OffsiteBackups:
             try:
                 match job:
                     case offsite_jobs.Save():
-                        failures = await self._save(job, report, is_ordered=is_ordered)
+                        saving = self._save(job, report, is_ordered=is_ordered)
+                        scheduled = () if is_ordered else job.groups
+                        failures = await self._runs.giving_way.run(scheduled, saving) or {}
                     case offsite_jobs.ClusterBackup():
                         await self._save_cluster(is_ordered=is_ordered)
                     case offsite_jobs.Fetch():

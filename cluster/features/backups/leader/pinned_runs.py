@@ -1,4 +1,4 @@
-"""Makes the backups that are pinned, and keeps the pins up to date; runs on the leader.
+"""Makes the backups that a user asks for, and keeps all pins up to date; runs on the leader.
 
 A *pin* keeps backups from being replaced (`rules.pins`). It is stored within the backup run of
 `runs`, so that no later run can come between the backup and its pin.
@@ -18,17 +18,13 @@ from cluster.features.backups.rules.stack_runs import peers_of
 from cluster.features.volumes.leader.transfers import Report
 from cluster.model.ids import NewId
 from cluster.model.services.cron import time_text
-from cluster.model.stack import StackRevision
 from cluster.model.units import SECOND_NS, Timestamp, after
-from cluster.model.volumes.backup_pin import BackupPin, Occasion
+from cluster.model.volumes.backup_pin import BackupPin
 from cluster.runtime.clock import Clock
 from cluster.store.transaction import ClusterStore
 from stack.engine_api.backup_policy import DEFAULT_KEEP_S
 
 _LOOK_EVERY_S: Final = 5.0  # an expired pin costs only disk space meanwhile
-
-_UNFINISHED_NS: Final = 2 * 24 * 3600 * SECOND_NS
-"""How long a pin lasts whose leader has not finished its backups; a dump may take a day."""
 
 
 class PinnedRuns:
@@ -90,40 +86,14 @@ class PinnedRuns:
             report(f"note: the kept backup lacks {', '.join(left_out)}: `{command}` asks for all")
         report(f"the backup is kept until {time_text(until)}")
 
-    async def run_for_revision(
-        self,
-        revision: StackRevision,
-        names: Sequence[str],
-        occasion: Occasion,
-        pin_id: str,
-        report: Report,
-    ) -> None:
-        """Back up the group of each of these volumes, as the data that a revision has run with.
-
-        Raises:
-            ClusterError: a backup has failed, and the revision has none of them.
-        """
-        now = self._clock.now()
-        until = after(now, _UNFINISHED_NS)
-        pin = BackupPin(
-            id=pin_id, occasion=occasion, made_at=now, until=until, stack=revision.stack
-        )
-        try:
-            await self._runs.run_now(names, report, partial(self._pin, pin, names))
-        except ClusterError:
-            with contextlib.suppress(ClusterError):  # the pin expires anyway
-                await self._store.update(lambda tx: pins.drop_pins(tx, [pin_id]))
-            raise
-        await self._store.update(lambda tx: pins.complete_pin(tx, pin_id, revision.id))
-
     async def _pin(
         self, pin: BackupPin, named: Sequence[str], names: Sequence[str], moment: Timestamp
     ) -> None:
-        """Pin a group of a run if it has a `named` volume; a manual backup keeps all of them."""
+        """Pin a group of a run, which has a `named` volume or has only joined."""
         group = group_of(self._store.view(), names[0])
         if not set(named).isdisjoint(group.names if group is not None else names):
             await self._store.update(lambda tx: pins.pin_volumes(tx, pin, names, moment))
-        elif pin.occasion == "manual":
+        else:
             await self._store.update(lambda tx: pins.pin_unnamed(tx, pin, names, moment))
 
     def _left_out(self, pin_id: str, named: Sequence[str]) -> list[str]:

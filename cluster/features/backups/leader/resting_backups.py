@@ -25,13 +25,14 @@ from cluster.features.backups.leader.runs import BackupRuns
 from cluster.features.backups.leader.turns import silent
 from cluster.features.backups.restore_steps import LendResting
 from cluster.features.backups.rules import pins, resting
+from cluster.features.backups.rules.deployments import NO_BACKUP
 from cluster.features.volumes.asides import Aside
 from cluster.features.volumes.leader.pipes import NODE_TIMEOUT_S
 from cluster.features.volumes.leader.transfers import STOP_TIMEOUT_S, Report
 from cluster.features.volumes.rules import common_source, reported_labels, users_on
 from cluster.features.volumes.steps import Remove
 from cluster.locality.homes import check_free
-from cluster.locality.replaced_data import note_copy
+from cluster.locality.replaced_data import note_copy, note_default_backups
 from cluster.locality.restored import check_certain
 from cluster.model.ids import NewId
 from cluster.model.nodes.node import Node
@@ -42,12 +43,15 @@ from cluster.model.volumes.volume import VolumeBackup
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
 from cluster.runtime.state_waits import wait_for_state
-from cluster.runtime.task_group import TaskGroup
+from cluster.runtime.task_group import TaskGroup, results_of, unavailable_after
 from cluster.store.backup_pins import pinned_backups
 from cluster.store.transaction import ClusterStore
 from stack.engine_api.backup_policy import ID_CHARACTERS
 
 LOOK_EVERY_S: Final = 5.0
+
+STACK_DOWN_S: Final = 10.0
+"""How long a removed stack stays down for backups that no file has asked for."""
 
 _RETRY_S: Final = 900.0
 """Each attempt reads all of an aside, whose data is safe meanwhile."""
@@ -118,9 +122,16 @@ class RestingBackups:
                 )
 
     async def back_up_removed(
-        self, stack: str, names: Sequence[str], required: Collection[str], report: Report
+        self,
+        stack: str,
+        names: Sequence[str],
+        required: Collection[str],
+        report: Report,
+        defaults: Sequence[str] = (),
     ) -> None:
         """Back up the volumes of a removed stack, as the data of its last revision.
+
+        The `defaults` are further volumes, which no file has asked to back up.
 
         Raises:
             ClusterError: one of the `required` volumes has no backup. Others get a warning.
@@ -131,8 +142,9 @@ class RestingBackups:
             occasion="deploy",
             made_at=now,
             until=after(now, pins.REVISION_PIN_NS),
-            moments=dict.fromkeys(names, now),
+            moments=dict.fromkeys((*names, *defaults), now),
             stack=stack,
+            optional=tuple(defaults),
         )
         made = []
         async with self._runs.suspended(names, report):
@@ -146,8 +158,25 @@ class RestingBackups:
                     report(f"warning: {text}")
                 else:
                     made.append(name)
+            made += await self._back_up_defaults(pin, report)
             if made:
                 await self._pin_removed(replace(pin, moments={}), made, report)
+
+    async def _back_up_defaults(self, pin: BackupPin, report: Report) -> list[str]:
+        """Back up the optional volumes of a pin side by side; return those that got a backup."""
+
+        async def back_up(name: str) -> bool:
+            try:
+                await self._store.update(partial(note_default_backups, name=name))
+                async with unavailable_after(STACK_DOWN_S, "it takes too long"):
+                    await self._back_up(pin, name, name, await self._resting_home(name), report)
+            except ClusterError as error:
+                report(NO_BACKUP.format(names=name, reason=error.text))
+                return False
+            return True
+
+        are_made = await results_of(map(back_up, pin.optional))
+        return [name for name, is_made in zip(pin.optional, are_made, strict=True) if is_made]
 
     async def _pin_removed(self, pin: BackupPin, names: Sequence[str], report: Report) -> None:
         await self._store.update(lambda tx: resting.pin_without_revision(tx, pin, names))

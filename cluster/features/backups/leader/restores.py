@@ -131,6 +131,7 @@ class Restores:
                     await self._runs.removals.protect(kept)
             # A lost volume must not wait for a run that goes on with the rest of its stack.
             present = [part.volume for part in plan.parts if not part.is_lost]
+            held.enter_context(self._runs.giving_way.needed(present))
             async with cancellable():
                 await held.enter_async_context(self._runs.suspended(present, report))
             yield

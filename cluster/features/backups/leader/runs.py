@@ -22,10 +22,10 @@ from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, Unavaila
 from cluster.features.backups import steps
 from cluster.features.backups.leader.deliveries import Deliveries, Made, Targets
 from cluster.features.backups.leader.freezes import Failures, Freezer, Frozen
+from cluster.features.backups.leader.giving_way import GivingWay
 from cluster.features.backups.leader.removals import Removals
 from cluster.features.backups.leader.turns import Turns, silent
 from cluster.features.backups.rules import generations, keepers, plans
-from cluster.features.backups.rules.extras import whole_groups
 from cluster.features.backups.rules.groups import (
     BackupGroup,
     last_backup_at,
@@ -68,6 +68,7 @@ class BackupRuns:
         self._locks = defaultdict[str, asyncio.Lock](asyncio.Lock)  # by volume
         self._claims = Counter[str]()  # how many hold the lock of each volume, or wait for it
         self._last: dict[tuple[str, ...], plans.LastRun] = {}  # by group
+        self.giving_way = GivingWay(store)
         self.freezer = Freezer(store, requests, clock, new_id)
         self.removals = Removals(store, requests)
         self.deliveries = Deliveries(store, requests, clock, self.freezer, self.removals)
@@ -86,11 +87,20 @@ class BackupRuns:
                     tasks.create_task(self._remove_mirror(name, self.freezer.mirrored.pop(name)))
                 await asyncio.sleep(LOOK_EVERY_S)
 
-    async def run_now(self, names: Sequence[str], report: Report, pin: Pin | None = None) -> None:
+    async def run_now(
+        self,
+        names: Sequence[str],
+        report: Report,
+        pin: Pin | None = None,
+        *,
+        left_out: Mapping[str, ClusterError] = {},
+        apart: Set[str] = frozenset(),
+    ) -> None:
         """Back up the groups of volumes in one run, after any run of theirs that is under way.
 
-        The rest of their stack joins the run if it can, but its failure is no error. `pin` is
-        called for each group once a node has its backups, before another run could replace them.
+        The rest of their stack joins the run if it can and is not to stay `apart`, but its failure
+        is no error. `pin` is called for each group once a node has its backups, before another run
+        could replace them. Volumes that are `left_out` count as failed for the given reason.
 
         Raises:
             ClusterError: no run can begin, or it has failed.
@@ -102,8 +112,10 @@ class BackupRuns:
             asked = plans.groups_to_back_up(self._store.view(), names, self._clock.now())
             if volumes_in(asked) != volumes:
                 raise Unavailable("the volumes of the service have changed meanwhile", RUN_AGAIN)
-            async with self._with_peers(asked) as groups:
-                errors = await self._run_and_record(groups, report, keepers.requested_targets, pin)
+            async with self._with_peers(asked, apart) as groups:
+                errors = await self._run_and_record(
+                    groups, report, keepers.requested_targets, pin, left_out=left_out
+                )
                 for group in asked:
                     if error := errors[group.names]:
                         name = next(name for name in names if name in group.members)
@@ -161,6 +173,9 @@ class BackupRuns:
         return [name for name in unused if self.freezer.mirrored.get(name) == mirrored[name]]
 
     async def _run_due(self, due: Sequence[BackupGroup]) -> None:
+        await self.giving_way.run(due, self._run_in_turn(due))
+
+    async def _run_in_turn(self, due: Sequence[BackupGroup]) -> None:
         names = volumes_in(due)
         async with self.suspended(names, silent), self.turns.runs.turn(names):
             await self._until_reported(
@@ -172,9 +187,11 @@ class BackupRuns:
                 await self._run_and_record(groups, silent, keepers.targets, due=late)
 
     @asynccontextmanager
-    async def _with_peers(self, asked: Sequence[BackupGroup]) -> AsyncIterator[list[BackupGroup]]:
+    async def _with_peers(
+        self, asked: Sequence[BackupGroup], apart: Set[str]
+    ) -> AsyncIterator[list[BackupGroup]]:
         """Add to groups the others of their run that no other work has, and keep such work out."""
-        peers = plans.joining(self._store.view(), asked, self._busy_volumes())
+        peers = plans.joining(self._store.view(), asked, self._busy_volumes() | apart)
         async with self.suspended(volumes_in(peers), silent):
             await self._until_reported(peers)
             yield [*asked, *peers]
@@ -195,10 +212,12 @@ class BackupRuns:
         targets: Targets,
         pin: Pin | None = None,
         due: Set[str] | None = None,
+        *,
+        left_out: Mapping[str, ClusterError] = {},
     ) -> dict[tuple[str, ...], str]:
         state = self._store.view()
         began_at = max(plans.next_moment(state, group, self._clock.now()) for group in groups)
-        errors = await self._back_up(groups, report, targets, pin, due)
+        errors = await self._back_up(groups, report, targets, pin, due, left_out=left_out)
         ended_s = self._clock.monotonic_s()
         for group in groups:
             lacks_nodes = not keepers.has_targets(state, group)
@@ -222,9 +241,12 @@ class BackupRuns:
         targets: Targets = keepers.targets,
         pin: Pin | None = None,
         due: Set[str] | None = None,
+        *,
+        left_out: Mapping[str, ClusterError] = {},
     ) -> dict[tuple[str, ...], str]:
         """Renew the backups of groups; return what has gone wrong with each, "" if nothing has."""
         failures = Failures()
+        failures.left_out.update(left_out)
         for group in groups:
             with failures.of(group):
                 state = self._store.view()
@@ -249,10 +271,13 @@ class BackupRuns:
     async def _conclude(
         self, frozen: Frozen, made: Mapping[tuple[str, ...], Made], report: Report, pin: Pin | None
     ) -> None:
-        """Pin the new backups of a group, and remove the earlier ones that are not needed."""
+        """Pin the new backups of a group if only default ones lack, and thin out earlier ones."""
         group = frozen.group
-        if pin is not None and group.names in whole_groups(made):
-            await pin(group.names, frozen.taken_at)
+        fullest = max(made[group.names].values(), key=len, default=[])
+        names = sorted(backup.volume for backup in fullest)
+        lacking = (desired for name, desired in group.members.items() if name not in names)
+        if pin is not None and names and all(desired.is_default for desired in lacking):
+            await pin(names, frozen.taken_at)
         state = self._store.view()
         # Remove nothing if a volume was moved meanwhile, perhaps to a node with its backup.
         for name, record in frozen.records.items():

@@ -7,6 +7,7 @@ read the whole state, so they check that before an error could name a volume's n
 service.
 """
 
+import contextlib
 from collections.abc import Iterable
 from functools import partial
 
@@ -26,7 +27,7 @@ from cluster.commands.access.token_scope import denied
 from cluster.commands.deployments.leases import check_lease, held_lease
 from cluster.commands.deployments.rollbacks import find_revision
 from cluster.commands.stack_revisions import has_services, record_revision
-from cluster.errors import RUN_AGAIN, FailedPrecondition, Unavailable
+from cluster.errors import RUN_AGAIN, FailedPrecondition, PermissionDenied, Unavailable
 from cluster.features.backups.leader.control import BackupControl
 from cluster.features.backups.leader.rollbacks import RollbackOrder
 from cluster.features.backups.rules import data_rollbacks, deployments
@@ -48,6 +49,8 @@ class _BackupRequest(SpecStruct, frozen=True, kw_only=True, gc=False):
 
     volumes: tuple[str, ...] = ()
     optional: tuple[str, ...] = ()  # no deployed service asks for their backups yet
+    declined: tuple[str, ...] = ()  # the new files say ``backups: 0``
+    images: tuple[str, ...] = ()  # of the new files
     lease: str = ""
 
 
@@ -59,6 +62,14 @@ class _RollbackRequest(RollbackRequest, frozen=True, kw_only=True, gc=False):
     partial: bool = False  # volumes without a backup of the revision may stay as they are
 
 
+@ROUTES.add("GET", "/stacks/{name}/backups", tokens="stack")
+async def list_default_volumes(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Name the volumes that the default policy backs up before a deployment."""
+    state = api.node.store().view()
+    names = await compute(partial(_own_default_volumes, api, state, request.parameter("name")))
+    return json_response({"Default": names})
+
+
 @ROUTES.add("POST", "/stacks/{name}/backups", audit="backup run", tokens="stack")
 async def back_up_stack(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Begin to back up volumes before a deployment; the job has no ID if none has data yet."""
@@ -68,19 +79,24 @@ async def back_up_stack(api: RequestContext, request: ApiRequest) -> web.StreamR
     state = _leased_state(api, stack, wanted.lease)
     with_data = partial(_own_volumes_with_data, api, state, stack)
     anonymous = await compute(partial(deployments.protected_by_defaults, state, stack))
-    names = await compute(partial(with_data, (*wanted.volumes, *anonymous)))
-    passed_over = await compute(partial(with_data, wanted.optional))
+    required = await compute(partial(with_data, (*wanted.volumes, *anonymous)))
+    optional = await compute(partial(with_data, wanted.optional))
+    defaults = await compute(partial(_own_default_volumes, api, state, stack, wanted.declined))
     if not has_services(state, stack):
-        return await _back_up_removed(api, state, stack, names, passed_over)
+        if deployments.has_run_images(state, stack, wanted.images):
+            defaults = []
+        return await _back_up_removed(api, state, stack, required, optional, defaults)
+    passed_over = [name for name in optional if name not in defaults]
     more = {"PassedOver": passed_over} if passed_over else {}
-    if not names:
+    if not required and not defaults:
         return json_response({"ID": "", **more})
-    groups = await compute(partial(deployments.groups_to_back_up, state, names))
+    volumes = await compute(partial(deployments.release_volumes, state, required, defaults))
     revision = await _recorded_present(api, stack, wanted.lease)
     state = api.node.store().view()
     occasion: Occasion = "retry" if deployments.is_retry(state, stack) else "deploy"
-    job_id = control.back_up_revision(revision, groups, occasion, api.new_id(), api.caller.token)
-    return await job_begun(api, job_id, volumes_in(groups), None, more)
+    job_id = control.back_up_revision(revision, volumes, occasion, api.new_id(), api.caller.token)
+    names = volumes_in(volumes.groups)
+    return await job_begun(api, job_id, names, None, {**more, "Volumes": list(names)})
 
 
 @ROUTES.add("GET", "/stacks/{name}/data-rollback", tokens="stack")
@@ -141,23 +157,30 @@ async def roll_back_with_data(api: RequestContext, request: ApiRequest) -> web.S
 
 
 async def _back_up_removed(
-    api: RequestContext, state: ClusterState, stack: str, required: list[str], optional: list[str]
+    api: RequestContext,
+    state: ClusterState,
+    stack: str,
+    required: list[str],
+    optional: list[str],
+    defaults: list[str],
 ) -> web.StreamResponse:
     """Begin to back up the data that a stack has left, before it is deployed again."""
     left = await compute(partial(deployments.left_by_stack, state, stack, optional))
     _check_own(api, state, left)
     names = sorted({*required, *left})
+    defaults = [name for name in defaults if name not in names]
     passed_over = [name for name in optional if name not in names]
     more = {"PassedOver": passed_over} if passed_over else {}
-    if not names:
+    if not names and not defaults:
         return json_response({"ID": "", **more})
     control = api.node.leading_part(BackupControl)
     try:
-        job_id = control.back_up_removed(stack, names, required, api.caller.token)
+        job_id = control.back_up_removed(stack, names, required, defaults, api.caller.token)
     except FailedPrecondition:  # another job has the volumes
         if required:
             raise
         return json_response({"ID": "", "PassedOver": optional})
+    names = sorted((*names, *defaults))
     return await job_begun(api, job_id, names, None, {**more, "Volumes": names})
 
 
@@ -198,6 +221,19 @@ def _own_volumes_with_data(
     named = deployments.volumes_named(state, stack, sources)
     _check_own(api, state, named)
     return [name for name in named if deployments.has_data(state, name)]
+
+
+def _own_default_volumes(
+    api: RequestContext, state: ClusterState, stack: str, declined: tuple[str, ...] = ()
+) -> list[str]:
+    """Return the default volumes that the caller may back up; the others must not stop it."""
+    left_out = deployments.volumes_named(state, stack, declined)
+    names = []
+    for name in deployments.default_volumes(state, stack):
+        with contextlib.suppress(PermissionDenied):
+            _check_own(api, state, [name])
+            names.append(name)
+    return [name for name in names if name not in left_out]
 
 
 def _own_target(api: RequestContext, state: ClusterState, stack: str, number: int) -> Target:

@@ -106,7 +106,7 @@ def choose_target(state: ClusterState, stack: str, number: int, now: Timestamp) 
         subject = f"revision {number} of stack {stack}" if number else f"stack {stack}"
         raise NotFound(
             f"{subject} has no backup from before a deployment: `stack history {stack}` lists such"
-            " backups, and a new image or a job makes one of the volumes with `before_deploy`"
+            " backups, and `stack deploy` makes one before a new image or a job"
         )
     if target is None:
         newest = found[0]
@@ -167,9 +167,10 @@ def _check_passes_no_release(state: ClusterState, target: Target) -> None:
 
 
 def check_is_whole(state: ClusterState, target: Target) -> None:
-    """Refuse a rollback that would leave the data of a volume with `before_deploy` as it is.
+    """Refuse a rollback that would leave a volume as it is whose backup was asked for.
 
-    A volume that the revision does not mount does not count. The user has accepted the lack already
+    That is one with `before_deploy`, or a default one that the deployment has gone on without. A
+    volume that the revision does not mount does not count. The user has accepted the lack already
     if the rollback has begun, or undoes another one.
     """
     stack = target.revision.stack
@@ -184,6 +185,7 @@ def check_is_whole(state: ClusterState, target: Target) -> None:
     ]
     protected = {mount.source for mount in (*then, *now) if policy_of(mount).before_deploy}
     names = volumes_named(state, stack, sorted(protected & {mount.source for mount in then}))
+    names = sorted({*names, *target.pin.optional})
     left = (name for name in names if name not in target.pin.moments and has_data(state, name))
     if lacking := [name for name in left if not is_renewable(state, name)]:
         command = data_rollback_command(stack, target.revision.number)

@@ -15,19 +15,15 @@ from cluster.locality.databases import keeps_keys_in
 from cluster.locality.homes import homes_of
 from cluster.locality.renewal import brings_files
 from cluster.locality.storage import Storage, StorageMap, uses_of
-from cluster.model.nodes.constraint import parse
+from cluster.model.nodes.one_node import is_tied_to_one_node
 from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
-from cluster.model.volumes.mount_policy import policy_of
+from cluster.model.volumes.mount_policy import DEFAULT_POLICY, policy_of
 from cluster.model.volumes.volume import UNWRITTEN
 from cluster.store.previews import is_preview
 from cluster.store.reached_release import has_reached
 from cluster.store.state import ClusterState
 from stack.engine_api.backup_policy import BackupPolicy
-
-DEFAULT_POLICY: Final = BackupPolicy(
-    backups=1, every_s=300, max_pause_s=5, verify=False, before_deploy=True
-)
 
 PAUSES_IN_INTERVAL: Final = 1000
 """The interval is at least so many times the last pause, so pauses take 0.1 % of the time."""
@@ -125,18 +121,6 @@ def default_policies(
             policy = _following(policy, beside)
         if policy.is_wanted:
             yield name, policy
-
-
-def is_tied_to_one_node(services: Iterable[Service]) -> bool:
-    """Whether a constraint names the one node of these services, perhaps as no other is trusted."""
-    placements = filter(None, (service.spec.task_template.placement for service in services))
-    return any(names_one_node(text) for placement in placements for text in placement.constraints)
-
-
-def names_one_node(constraint_text: str) -> bool:
-    """Whether only one node can meet a placement constraint."""
-    constraint = parse(constraint_text)
-    return constraint.is_equal and constraint.key.lower() in ("node.hostname", "node.id")
 
 
 def _is_needed(state: ClusterState, name: str, volume: Undecided) -> bool:

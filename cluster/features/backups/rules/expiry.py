@@ -1,14 +1,15 @@
 """Decides when stale backups are removed; `leader.removals` does that.
 
 A backup is *stale* if no run renews it. It expires only if a restore or a load has given up its
-*generation* of the data (`cluster.locality.replaced_data`), or if it is *extra* (`extras`). All
-others stay until a user removes them.
+*generation* of the data (`cluster.locality.replaced_data`), or if it is *extra* (`extras`).
+Default backups also go with their data (`discards`). All others stay until a user removes them.
 """
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from cluster.features.backups.rules.discards import is_unwanted
 from cluster.features.backups.rules.groups import (
     backup_sets,
     backups_of,
@@ -46,7 +47,7 @@ def expired_backups(state: ClusterState, now: Timestamp) -> Iterator[tuple[Node,
         crowded_out = _crowded_out(state, [backup for _, backup in found])
         for node, backup in found:
             is_due = record_of(state, backup) in crowded_out or _is_over(state, backup, now)
-            if is_due and node.status.state == "ready":
+            if (is_due or is_unwanted(state, backup)) and node.status.state == "ready":
                 yield node, backup
 
 

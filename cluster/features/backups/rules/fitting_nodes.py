@@ -1,10 +1,10 @@
 """Says which nodes may keep the backups of a group; `keepers` chooses among them."""
 
-from cluster.features.backups.rules.default_policy import is_tied_to_one_node, names_one_node
 from cluster.features.backups.rules.groups import BackupGroup
 from cluster.locality.storage import Storage, storage_map
 from cluster.model.nodes.constraint import node_fits
 from cluster.model.nodes.node import Node
+from cluster.model.nodes.one_node import is_tied_to_one_node, names_one_node
 from cluster.store.state import ClusterState
 
 

@@ -18,7 +18,9 @@ from cluster.errors import FailedPrecondition, Unavailable
 from cluster.features.backups.rules.groups import (
     backed_up_names,
     backup_sets,
+    backups_of,
     current_backups,
+    group_of,
     last_backup_at,
 )
 from cluster.features.backups.rules.offsite import saved_of
@@ -87,8 +89,16 @@ def accept(
     )
     shrinkage = shrinkage_after(tx.state, record) if home.generation else None
     home = replace(home, generation=record.generation, mark=frozen.mark, shrinkage=shrinkage)
-    set_home(tx, name, home)
+    set_home(tx, name, replace(home, has_default_backups=_are_default(tx.state, name)))
     return record
+
+
+def _are_default(state: ClusterState, name: str) -> bool:
+    """Whether a volume's backups are by the default; an off-site run replaces none on nodes."""
+    group = group_of(state, name)
+    if group is None or (not group.backups and backups_of(state, name)):
+        return homes_of(state)[name].has_default_backups
+    return group.members[name].is_default
 
 
 def has_gone_back(state: ClusterState, name: str, frozen: FrozenVolume) -> bool:

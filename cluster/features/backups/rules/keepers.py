@@ -87,8 +87,13 @@ def has_targets(state: ClusterState, group: BackupGroup) -> bool:
 
 
 def requested_targets(state: ClusterState, group: BackupGroup, source: Node) -> list[Node]:
-    """Return the nodes for a backup that was asked for: the `targets`, or `source` if alone."""
-    return [source] if is_alone(state, group, source) else targets(state, group, source)
+    """Return the nodes for a backup that was asked for: the `targets`, or `source` if alone.
+
+    With the default policy, `source` also stands in for nodes that are down or not active.
+    """
+    others = targets(state, group, source)
+    may_stay = group.is_default or is_alone(state, group, source)
+    return [source] if may_stay and not others else others
 
 
 def lack_of_nodes(group: BackupGroup, found: int) -> str:

@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from cluster.features.backups.rules.default_policy import DEFAULT_POLICY, PAUSES_IN_INTERVAL
+from cluster.features.backups.rules.default_policy import PAUSES_IN_INTERVAL
 from cluster.features.backups.rules.groups import BackupGroup, backups_of, groups_of
 from cluster.features.backups.rules.offsite import saved_of
 from cluster.locality.homes import homes_of, set_home
@@ -17,6 +17,7 @@ from cluster.model.ids import NodeId
 from cluster.model.messages.diagnosis import Finding, Severity, finding
 from cluster.model.services.cron import time_text
 from cluster.model.units import SECOND_NS, Timestamp, after
+from cluster.model.volumes.mount_policy import DEFAULT_POLICY
 from cluster.model.volumes.volume import BackupPause
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction

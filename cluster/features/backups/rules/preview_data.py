@@ -148,7 +148,7 @@ def plan_data(state: ClusterState, wanted: WantedData, now: Timestamp, new_id: N
         raise FailedPrecondition(
             f"--data-from: stack {wanted.source} has no backup on a node for any volume of"
             f" {wanted.preview}",
-            f"deploy it with `backups: 1` in x-stack, and run `stack backup run {volume}`",
+            f"run `stack backup run {volume}`, and deploy again",
         )
     for copy in copies:
         _check_target(state, wanted.preview, copy)
@@ -333,7 +333,9 @@ def _why_not_copied(
                 state, part.source, "", None
             )
         except NotFound as error:
-            if part.source in groups.backed_up_names(state):  # the data would be incomplete
+            desired = groups.desired_backups(state).get(part.source)
+            is_asked_for = desired is not None and not desired.is_default
+            if is_asked_for and part.source in groups.backed_up_names(state):  # it would be missed
                 text = f"--data-from: volume {part.source} has no backup yet"
                 raise FailedPrecondition(text, hint) from error
             return f"{part.source} has no backup on a node"

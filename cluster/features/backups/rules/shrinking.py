@@ -163,6 +163,8 @@ def _recent_loss(
 ) -> BackupSize | None:
     """Return the largest size that a volume has lost since a time, unless that size is usual."""
     home = homes_of(state).get(name)
+    if home is not None and home.has_default_backups and not home.databases:
+        return None  # nobody has said that it is no cache
     known = home.shrinkage if home is not None else None
     usual_bytes = known.usual_bytes if known is not None else 0
     # An anonymous volume is often a cache, whose few files come and go from the start.

@@ -9,7 +9,8 @@ are the other volumes that its services need on the same node.
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final, NamedTuple
@@ -30,20 +31,20 @@ from cluster.features.volumes.leader.take_overs import TakeOvers
 from cluster.features.volumes.leader.transfers import Report, VolumeTransfers, Work
 from cluster.features.volumes.rules import companions, lack_of_room, node_to_compare
 from cluster.features.volumes.steps import Compare, GetSizes, Remove
-from cluster.locality.homes import check_free, forget_home, release_all
+from cluster.locality.homes import check_free, forget_home, homes_of, release_all
 from cluster.model.ids import NewId, NodeId, TokenId
 from cluster.model.nodes.node import Node
 from cluster.model.spec_struct import Labels
 from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp
-from cluster.model.volumes.volume import SaveOptions, VolumeJob
+from cluster.model.volumes.volume import SaveOptions, VolumeHome, VolumeJob
 from cluster.rpc.bounded_stream import BoundedStream
 from cluster.runtime.clock import Clock
 from cluster.runtime.computation import compute
 from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup, results_of
 from cluster.store.state import ClusterState
-from cluster.store.transaction import ClusterStore
+from cluster.store.transaction import ClusterStore, Transaction
 from stack.engine_api.file_comparison import Comparison
 
 SIZES_TIMEOUT_S: Final = 60.0
@@ -73,7 +74,8 @@ class BegunFill(NamedTuple):
 class VolumeControl:
     """Works on volumes through requests to their nodes.
 
-    Other features add `loops`, which run while jobs can be started, and `listings`.
+    Other features add `loops`, which run while jobs can be started, and `listings`. The contexts of
+    `around_removal` keep their work off a volume, and `on_removal` gets the home that it has had.
     """
 
     def __init__(
@@ -92,6 +94,8 @@ class VolumeControl:
         self.loops.append(DrainMoves(store, self.transfers, self, clock).run)
         self.loops.append(partial(set_aside_left_over, store, self._busy_volumes))
         self.listings: list[Listing] = []
+        self.around_removal: list[Callable[[Sequence[str]], AbstractContextManager[None]]] = []
+        self.on_removal: list[Callable[[Transaction, str, VolumeHome], None]] = []
         self._group: TaskGroup | None = None
         self._jobs: dict[str, _Job] = {}
 
@@ -144,9 +148,20 @@ class VolumeControl:
         """Remove a volume from a node, and forget that its data was there."""
         self.leading()
         check_free(self._store.view(), name)
-        step = Remove(volume=name)
-        await self._requests.carry_out(node, step, timeout_s=REMOVE_TIMEOUT_S)
-        await self._store.update(lambda tx: forget_home(tx, name, node.id))
+
+        def forget(tx: Transaction) -> None:
+            # The node may have reported the removal by now, which has ended the home.
+            if home is not None and home.node_id == node.id:
+                for note in self.on_removal:
+                    note(tx, name, home)
+            forget_home(tx, name, node.id)
+
+        with contextlib.ExitStack() as undisturbed:
+            for keep_out in self.around_removal:
+                undisturbed.enter_context(keep_out([name]))
+            home = homes_of(self._store.view()).get(name)
+            await self._requests.carry_out(node, Remove(volume=name), timeout_s=REMOVE_TIMEOUT_S)
+            await self._store.update(forget)
 
     async def save(
         self, names: tuple[str, ...], options: SaveOptions, write: Write, job_id: str = ""

@@ -8,7 +8,7 @@ from typing import Final
 from cluster.model.services.timetable import schedule_of
 from stack.engine_api import proxy
 from stack.engine_api.anonymous_volumes import TARGET_LABEL, is_anonymous
-from stack.engine_api.backup_policy import BACKUPS_LABEL, DEFAULTS_LABEL
+from stack.engine_api.backup_policy import policy_in
 from stack.engine_api.project_files import shown_path
 from stack.engine_api.sqlite_files import may_be_database
 from stack.engine_api.well_known import ASIDE_LABEL, NAMESPACE_LABEL
@@ -192,7 +192,11 @@ def _of_data(plan: StackPlan) -> Iterator[str]:
 
 
 def _has_backups(plan: StackPlan) -> bool:
+    """Whether the stack has a volume that does not say ``backups: 0``."""
     mounts = (mount for replica in plan.replicas for mount in replica.mounts)
-    labels = [member_at(mount, "VolumeOptions.Labels") or {} for mount in mounts]
-    has_defaults = any(DEFAULTS_LABEL in one.spec["Labels"] for one in plan.replicas)
-    return (has_defaults and bool(plan.storage)) or any(BACKUPS_LABEL in one for one in labels)
+    policies = (
+        policy_in(member_at(mount, "VolumeOptions.Labels"))
+        for mount in mounts
+        if mount.get("Source") in plan.storage
+    )
+    return any(policy.is_wanted or not policy.is_off for policy in policies)

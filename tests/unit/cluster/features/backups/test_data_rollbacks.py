@@ -420,6 +420,7 @@ def test_an_unfinished_rollback_keeps_its_backups_and_records_no_stopped_state(s
     [
         ("POST", "/stacks/shop/backups", "blog_data"),
         ("POST", "/stacks/blog/backups", "shop_data"),
+        ("GET", "/stacks/blog/backups", ""),
         ("GET", "/stacks/blog/data-rollback", ""),
         ("POST", "/stacks/blog/data-rollback/job", ""),
     ],

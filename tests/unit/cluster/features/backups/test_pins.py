@@ -8,8 +8,10 @@ import pytest
 
 from cluster.errors import FailedPrecondition
 from cluster.features.backups.leader.pinned_runs import PinnedRuns
+from cluster.features.backups.leader.release_backups import ReleaseBackups
 from cluster.features.backups.rules import pins
 from cluster.features.backups.rules.data_rollbacks import Target, plan_revision
+from cluster.features.backups.rules.deployments import release_volumes
 from cluster.features.backups.rules.groups import removable_backups
 from cluster.features.backups.rules.retention import DAY_NS, expendable
 from cluster.model.ids import NodeId, RevisionId
@@ -104,10 +106,12 @@ async def test_a_revision_gets_back_the_moment_of_its_pin_though_one_volume_has_
 ) -> None:
     lab.store.put(REVISION)
     then = lab.present()
-    await reporting(lab, pinned.run_for_revision(REVISION, ["data"], "deploy", "p", print))
+    releases = ReleaseBackups(lab.store, lab.runs, days)
+    volumes = release_volumes(lab.store.view(), ["data"], ())
+    await reporting(lab, releases.back_up(REVISION, volumes, "deploy", "p", print))
     (lab.a.data("logs") / "later").write_text("a row")
     await days.run(0, changes=False)
-    await reporting(lab, pinned.run_for_revision(REVISION, ["data"], "rollback", "undo", print))
+    await reporting(lab, releases.back_up(REVISION, volumes, "rollback", "undo", print))
     now = lab.present()
     for pin_id, expected in (("p", then), ("undo", now)):
         target = Target(REVISION, pins.find_pin(lab.store.view(), pin_id))
@@ -119,16 +123,9 @@ async def test_a_revision_gets_back_the_moment_of_its_pin_though_one_volume_has_
         assert not list(removable_backups(lab.store.view())), "--stale must not remove the undo"
 
 
-@pytest.mark.slow
-async def test_a_revision_gets_no_pin_unless_all_its_backups_are_made(
-    lab: Lab, pinned: PinnedRuns
-) -> None:
-    with pytest.raises(FailedPrecondition, match="volume other gets no backups"):
-        await reporting(
-            lab, pinned.run_for_revision(REVISION, ["data", "other"], "deploy", "p", print)
-        )
-    assert not lab.backups(), "no service is paused for a run that cannot be whole"
-    assert not pins_in(lab.store.view())
+async def test_no_service_is_paused_for_a_release_whose_backups_cannot_be_whole(lab: Lab) -> None:
+    with pytest.raises(FailedPrecondition, match="volume other has data, but no deployed service"):
+        release_volumes(lab.store.view(), ["data", "other"], ())
 
 
 def test_before_deploy_is_stored_in_a_label_of_its_own() -> None:

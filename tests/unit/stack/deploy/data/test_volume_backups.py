@@ -2,12 +2,14 @@
 
 from copy import deepcopy
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
-from stack.deploy.data.volume_backups import volumes_at_risk
+from stack.deploy.data.volume_backups import AtRisk, back_up, volumes_at_risk
 from stack.deploy.planning.plan import ObservedStack, Step
 from stack.engine_api.backup_policy import DEFAULTS_LABEL, BackupPolicy
+from stack.errors import NotFound
 from stack.translate.stack_spec import StackSpec
 
 
@@ -40,9 +42,8 @@ def at_risk(name: str, **changes: Any) -> list[str]:
     observed = ObservedStack(
         {key: {"Spec": spec} for key, spec in DEPLOYED.items()}, {}, completed=frozenset({"seed"})
     )
-    found = volumes_at_risk(
-        wanted, observed, [Step("update", "service", name, request, {"ID": name, "Spec": current})]
-    )
+    step = Step("update", "service", name, request, {"ID": name, "Spec": current})
+    found = volumes_at_risk(wanted, observed, [step], list)
     return found.required if found else []
 
 
@@ -75,5 +76,34 @@ def test_only_a_volumes_own_key_demands_a_backup_that_is_not_deployed_yet(is_def
         StackSpec("shop", (), (), (request,)),
         ObservedStack({"db": {"Spec": current}}, {}),
         [Step("update", "service", "db", request, {"Spec": current})],
+        list,
     )
-    assert found == (([], ["rows"]) if is_default else (["rows"], []))
+    assert found == (AtRisk([], ["rows"], []) if is_default else AtRisk(["rows"], [], []))
+
+
+@pytest.mark.parametrize("image", ["old", "new"])
+def test_the_managers_are_asked_for_default_volumes_only_before_a_release(image: str) -> None:
+    current = service("db")
+    request = service("db")
+    request["TaskTemplate"]["ContainerSpec"]["Image"] = image
+    ask = Mock(return_value=["rows"])
+    found = volumes_at_risk(
+        StackSpec("shop", (), (), (request,)),
+        ObservedStack({"db": {"Spec": current}}, {}),
+        [Step("update", "service", "db", request, {"Spec": current})],
+        ask,
+    )
+    assert ask.called == (image == "new")
+    assert found == (AtRisk([], [], ["rows"], is_asked_for=False) if ask.called else None)
+
+
+def test_a_change_of_the_leader_fails_a_deployment_only_if_a_file_asks_for_the_backup() -> None:
+    client = Mock()
+    client.request.return_value = {"ID": "job", "Volumes": ["rows"]}
+    client.volume_job.side_effect = NotFound(404, "the leader has changed since")
+    wanted = StackSpec("shop", (), (), ())
+    events: list[Any] = []
+    back_up(client, wanted, AtRisk([], [], ["rows"], is_asked_for=False), "", events.append, Mock())
+    assert events[-1].message == "deploying without a backup of rows: the leader has changed since"
+    with pytest.raises(NotFound):
+        back_up(client, wanted, AtRisk(["rows"], []), "", events.append, Mock())
