@@ -23,6 +23,7 @@ from cluster.features.backups.rules.groups import (
 )
 from cluster.features.backups.rules.health import (
     LATE,
+    NO_ROOM_TO_UPLOAD,
     Health,
     OffsiteStatus,
     healths,
@@ -135,6 +136,7 @@ def _trouble_finding(
     """Describe the trouble with a volume's backups on nodes.
 
     It is an error if even the newest backup is too old, or if there is none and a run has failed.
+    A lack of room is one at once, as it does not end by itself.
     """
     text = f"volume {health.name} {trouble}"
     source = state.node(health.home.node_id)
@@ -146,7 +148,7 @@ def _trouble_finding(
         age = age_of(newest.taken_at, now).text
         which = "newest with them" if health.is_partial else "newest"
         text += f": the {which} is {age} old, on {newest.node.shown_name}"
-        is_error = now - newest.taken_at > health.max_age_ns
+        is_error = health.lacks_room or now - newest.taken_at > health.max_age_ns
     else:
         is_error = bool(health.home.backup_error)
     severity: Severity = "error" if is_error else "warning"
@@ -206,7 +208,8 @@ def _remedy(state: ClusterState, health: Health, delay: str) -> str:
 def _offsite_finding(status: OffsiteStatus, delay: str, now: Timestamp) -> Finding:
     subject = "the cluster" if status.name == CLUSTER else f"volume {status.name}"
     is_too_old = now - status.saved.at > status.max_age_ns
-    severity: Severity = "error" if is_too_old and status.reason != PAUSED else "warning"
+    is_error = (is_too_old and status.reason != PAUSED) or status.trouble == NO_ROOM_TO_UPLOAD
+    severity: Severity = "error" if is_error else "warning"
     if status.reason == LATE:
         remedy = delay or "wait for it, or raise x-stack.every"
     else:

@@ -5,7 +5,7 @@ volume only, and a worker reaches the destination through `relay`. `offsite` sav
 module, and `restores` and `offsite_tests` fetch through it.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 
 from msgspec.structs import replace
@@ -59,8 +59,12 @@ class Repositories:
         return moments
 
     async def choose(self, names: Sequence[str], wanted: str) -> dict[str, OffsiteSnapshot]:
-        """Return the snapshot to restore for each volume, as `offsite_choice.choose` does."""
-        return offsite_choice.choose({name: await self.snapshots(name) for name in names}, wanted)
+        """Return the snapshot to restore for each volume, as `offsite_choice` says."""
+        found = {name: await self.snapshots(name) for name in names}
+        return offsite_choice.choose_beside(found, wanted, self._unfit(names))
+
+    def _unfit(self, names: Iterable[str]) -> list[str]:
+        return [name for name in names if rules.lacks_room_to_upload(self._store.view(), name)]
 
     async def with_anonymous(
         self, chosen: Mapping[str, OffsiteSnapshot]
@@ -93,7 +97,7 @@ class Repositories:
             at = offsite_choice.choose({subject: every}, wanted)[subject].at
         chosen: dict[str, OffsiteSnapshot] = {}
         for peers in by_run(groups):
-            chosen |= choose_for_peers(found, peers, at)
+            chosen |= choose_for_peers(found, peers, at, self._unfit(found))
         return chosen
 
     async def for_node(self, name: str) -> Destination:

@@ -29,7 +29,7 @@ from cluster.features.backups.rules.default_policy import (
     with_data_to_keep,
 )
 from cluster.features.backups.rules.pins import pins_of_backup
-from cluster.locality.homes import homes_of
+from cluster.locality.homes import home_node, homes_of
 from cluster.locality.renewal import is_renewable
 from cluster.locality.storage import Storage, StorageMap, may_have_storage, storage_map, uses_of
 from cluster.model.ids import VOLUME_NAME, NodeId
@@ -44,6 +44,7 @@ from cluster.store.state import ClusterState
 from cluster.store.table import Table
 from stack.engine_api.anonymous_volumes import SERVICE_LABEL, SLOT_LABEL, is_anonymous
 from stack.engine_api.backup_policy import BackupPolicy
+from stack.engine_api.phrases import NO_SPARE_ROOM
 
 MOST_BACKUPS: Final = 5000
 MOST_OF_VOLUME: Final = 100
@@ -153,6 +154,24 @@ def unrecorded_volumes(state: ClusterState) -> dict[str, Service]:
     undecided = _policies(state.services, storage, unadopted_volumes(state.nodes)).undecided
     kept = with_data_to_keep(state, storage, undecided)
     return {name: volume.service for name, volume in kept.items() if not volume.is_recorded}
+
+
+def has_default_policy(state: ClusterState, name: str) -> bool:
+    """Whether a volume gets backups now, although no file asks for them."""
+    group = group_of(state, name)
+    return group is not None and group.members[name].is_default
+
+
+def lacks_room(state: ClusterState, name: str) -> bool:
+    """Whether runs leave a volume with the default policy out, as its copies do not fit."""
+    home = homes_of(state).get(name)
+    has_failed = home is not None and NO_SPARE_ROOM.begins(home.backup_error)
+    return has_failed and has_default_policy(state, name)
+
+
+def with_room(state: ClusterState, names: Sequence[str]) -> Sequence[str]:
+    """Return the volumes that make a whole run of a group: none that `lacks_room`, unless all do."""
+    return [name for name in names if not lacks_room(state, name)] or names
 
 
 def is_unmade(state: ClusterState, name: str) -> bool:
@@ -291,12 +310,14 @@ def backup_sets(
     """Return the newest moment that each node has of all these volumes, the newest first.
 
     Nodes that are down are among them. Backups of former generations only count with `former`.
+    A set may be without a volume that `lacks_room`.
     """
     if not names:
         return []
+    needed = with_room(state, names)
     homes = homes_of(state)
     found = []
-    for node in state.nodes.find("copy", names[0]):
+    for node in state.nodes.find("copy", needed[0]):
         kept = [
             backup
             for backup in node.backups
@@ -304,8 +325,9 @@ def backup_sets(
         ]
         for moment in sorted({backup.taken_at for backup in kept}, reverse=True):
             shown = {backup.volume: backup for backup in kept if backup.shows(moment)}
-            if len(shown) == len(names):
-                found.append(BackupSet(node, moment, tuple(shown[name] for name in names)))
+            if shown.keys() >= set(needed):
+                backups = tuple(shown[name] for name in names if name in shown)
+                found.append(BackupSet(node, moment, backups))
                 break
     return sorted(found, key=lambda backups: (-backups.taken_at, backups.node.id))
 
@@ -335,6 +357,8 @@ def with_anonymous(state: ClusterState, chosen: BackupSet) -> BackupSet:
 
     They are found by their labels, because such a volume may be in no group now: it does not exist
     from ``stack down -v`` until a task writes to it.
+
+    A lost volume that `lacks_room` joins with its last backup, as its services wait for it.
     """
     storages = storage_map(state)
     homes = homes_of(state)
@@ -357,7 +381,16 @@ def with_anonymous(state: ClusterState, chosen: BackupSet) -> BackupSet:
         for backup in chosen.node.backups
         if backup.shows(chosen.taken_at) and backup.volume not in chosen.names and belongs(backup)
     }
+    for name in sorted(set(group.volumes).difference(chosen.names, more)):
+        if lacks_room(state, name) and _is_lost(state, name):
+            own = (one for one in current_backups(state, name) if one in chosen.node.backups)
+            more |= {name: one for one in own if one.taken_at < chosen.taken_at}
     return chosen._replace(backups=(*chosen.backups, *more.values()))
+
+
+def _is_lost(state: ClusterState, name: str) -> bool:
+    node = home_node(state, name)
+    return node is None or node.status.state != "ready" or not node.has_volume(name)
 
 
 def backups_with_id(

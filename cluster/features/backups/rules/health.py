@@ -22,6 +22,7 @@ from cluster.features.backups.rules.groups import (
     group_of,
     groups_of,
     is_unmade,
+    lacks_room,
     last_backup_at,
     volumes_in,
 )
@@ -32,12 +33,15 @@ from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volumes.offsite import CLUSTER, Offsite, Saved
 from cluster.model.volumes.volume import VolumeHome
 from cluster.store.state import ClusterState, wanted_key
+from stack.engine_api.phrases import NO_SPARE_ROOM
 
 MISSED_RUNS: Final = 2
 GRACE_NS: Final = 60 * SECOND_NS
 """A backup is too old when `MISSED_RUNS` more should have been made, and this time has passed."""
 
 ALONE: Final = "has no other node for its backups"
+NO_ROOM: Final = "has no room for its backups"
+NO_ROOM_TO_UPLOAD: Final = "has no room for the copy that goes off-site"
 INCOMPLETE: Final = "has incomplete backups"
 PARTIAL: Final = "was last backed up without other volumes of its service"
 _NOT_SAVED: Final = "was not backed up off-site last time"
@@ -59,6 +63,12 @@ class Health(NamedTuple):
     grown_at: int = 0  # when the newest node has joined the cluster
 
     @property
+    def lacks_room(self) -> bool:
+        """Whether runs leave the volume out; `sets` then has its last backups."""
+        is_default = self.group.members[self.name].is_default
+        return is_default and NO_SPARE_ROOM.begins(self.home.backup_error)
+
+    @property
     def max_age_ns(self) -> int:
         """The age beyond which a backup is too old."""
         return max_age_ns(self.group)
@@ -68,6 +78,8 @@ class Health(NamedTuple):
         fresh = [backups for backups in self.sets if now - backups.taken_at <= self.max_age_ns]
         if self.is_alone:
             return ALONE
+        if self.lacks_room:
+            return NO_ROOM
         if self.is_partial:
             return PARTIAL
         if self.sets and not fresh:
@@ -120,7 +132,8 @@ def healths(state: ClusterState) -> Iterator[Health]:
                     state, group, name, last_backup_at
                 )
                 gap = gap_in(state, name)
-                yield Health(name, group, home, sets, own, gap, is_partial, lacks_nodes, grown_at)
+                kept = good_sets(state, group.only([name])) if lacks_room(state, name) else sets
+                yield Health(name, group, home, kept, own, gap, is_partial, lacks_nodes, grown_at)
 
 
 def is_untested(state: ClusterState, health: Health) -> bool:
@@ -249,6 +262,8 @@ def _offsite_status(
     elif setting.is_paused:
         trouble = "is not backed up off-site"
         reason = offsite.PAUSED
+    elif offsite.lacks_room_to_upload(state, name):
+        trouble = NO_ROOM_TO_UPLOAD
     elif saved.error:
         trouble = _NOT_SAVED
     elif has_data and now - waiting_since > max_age_ns:

@@ -19,6 +19,7 @@ from cluster.features.backups.rules.groups import (
     BackupGroup,
     desired_backups,
     groups_of,
+    has_default_policy,
     is_unmade,
 )
 from cluster.locality.homes import homes_of, set_home
@@ -38,6 +39,7 @@ from cluster.model.volumes.volume import VolumeHome
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.backup_policy import without_policy
+from stack.engine_api.phrases import NO_SPARE_ROOM
 
 DEFAULT_KEEP: Final = {"last": 3, "hourly": 24, "daily": 7, "weekly": 4, "monthly": 6}
 BACKUP_EVERY_NS: Final = 3600 * SECOND_NS
@@ -197,6 +199,11 @@ def _of_removed_stacks(state: ClusterState) -> set[str]:
     archived = (revision for revision in state.revisions if is_archived(revision.stack))
     specs = (spec for revision in archived for spec in revision.services)
     return {mount.source for spec in specs for mount in mounts_of(spec.task_template)}
+
+
+def lacks_room_to_upload(state: ClusterState, name: str) -> bool:
+    """Whether off-site runs leave a default volume out, as its node has no room for the copy."""
+    return NO_SPARE_ROOM.begins(saved_of(state, name).error) and has_default_policy(state, name)
 
 
 def groups_with(state: ClusterState, names: Sequence[str]) -> list[BackupGroup]:

@@ -1,6 +1,6 @@
 """Chooses the off-site snapshots that a restore or its test reads."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
 from cluster.errors import NotFound
@@ -10,6 +10,24 @@ from cluster.model.volumes.offsite import (
 )
 
 _SHOWN_ID_CHARACTERS: Final = 64  # of what a user has typed; no snapshot's ID is longer
+
+
+def choose_beside(
+    found: Mapping[str, Sequence[OffsiteSnapshot]], wanted: str, unfit: Collection[str]
+) -> dict[str, OffsiteSnapshot]:
+    """Return what `choose` does, but let no `unfit` volume take the others back to its last run.
+
+    Runs leave such a volume out for lack of room. Unless a snapshot is `wanted`, it gets its last.
+    """
+    whole = {name: own for name, own in found.items() if name not in unfit}
+    if not whole or (wanted and next(iter(found)) in unfit):
+        return choose(found, wanted)
+    chosen = choose(whole, wanted)
+    at = next(iter(chosen.values())).at
+    for name in (name for name in found if name in unfit):
+        usable = (one for one in found[name] if one.at == at or (one.at < at and not wanted))
+        chosen |= {name: snapshot for snapshot in usable}
+    return chosen
 
 
 def choose(

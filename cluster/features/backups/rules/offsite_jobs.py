@@ -17,11 +17,11 @@ from cluster.features.backups.rules.health import groups_to_save
 from cluster.features.backups.rules.offsite import (
     BACKUP_EVERY_NS,
     groups_with,
+    lacks_room_to_upload,
     last_snapshot_at,
     note,
     offsite_of,
     saved_of,
-    the_offsite,
 )
 from cluster.features.backups.rules.partial_runs import may_retry, waits_for_start
 from cluster.features.backups.rules.shrinking import before_shrinking, offsite_sizes, size_of
@@ -199,7 +199,9 @@ def is_backup_due(state: ClusterState, now: Timestamp, saved_places: object = No
 def due_groups(state: ClusterState, now: Timestamp) -> Iterator[BackupGroup]:
     """Yield the groups that are to be saved."""
     for group in _ready_groups(state, now):
-        saved = [the_offsite(state).saved.get(name, Saved()) for name in group.names]
+        # A volume without room is tried again with each run of the others.
+        fitting = [name for name in group.names if not lacks_room_to_upload(state, name)]
+        saved = [saved_of(state, name) for name in fitting or group.names]
         if not all(not last.error and 0 <= now - last.at < group.every_ns for last in saved):
             yield group
 

@@ -19,8 +19,10 @@ from cluster.features.backups.rules.groups import (
     group_of,
     groups_of,
     is_starting,
+    lacks_room,
     last_backup_at,
     volumes_in,
+    with_room,
 )
 from cluster.features.backups.rules.health import backed_up_group, good_sets, own_sets, with_data
 from cluster.features.backups.rules.keepers import (
@@ -132,7 +134,8 @@ def due_runs(
 def is_sound(state: ClusterState, group: BackupGroup) -> bool:
     """Whether the last run of a group has worked, and another node can take its backups."""
     homes = homes_of(state)
-    has_failed = any(name not in homes or homes[name].backup_error for name in group.names)
+    names = with_room(state, group.names)
+    has_failed = any(name not in homes or homes[name].backup_error for name in names)
     return not has_failed and has_targets(state, group)
 
 
@@ -254,7 +257,7 @@ def is_due(state: ClusterState, group: BackupGroup, now: Timestamp) -> bool:
         return False
     if group.is_default and (not targets(state, group, source) or _is_new(state, group, now)):
         return False
-    if any(home.backup_error for home in homes):
+    if any(homes_of(state)[name].backup_error for name in with_room(state, group.names)):
         return may_retry(state, group, last_backup_at, now)
     sets = good_sets(state, group)
     fresh = sum(0 <= now - kept.taken_at < _lifetime_ns(group, kept, source) for kept in sets)
@@ -321,11 +324,12 @@ def note_error(tx: Transaction, group: BackupGroup, error: str) -> None:
     """Store why a run has failed, "" if it has not.
 
     The loss of the volumes' node is no failure of their backups, and must not prevent a failover.
+    A volume that lacks room keeps that error until it has found some (`default_room.note_room`).
     """
     for name in group.names:
         source = home_node(tx.state, name)
         if error and source is not None and source.status.state == "down":
             continue
         home = homes_of(tx.state).get(name)
-        if home and home.backup_error != error:
+        if home and home.backup_error != error and not lacks_room(tx.state, name):
             set_home(tx, name, replace(home, backup_error=error))

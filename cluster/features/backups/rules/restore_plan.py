@@ -117,7 +117,12 @@ def parts_from(chosen: BackupSet, node: Node, *, is_lost: bool = False) -> list[
     """Return the parts that give volumes their own backups on a node."""
     return [
         RestorePart(
-            one.volume, node, one.labels, OnNode(chosen.node, one), chosen.taken_at, is_lost
+            one.volume,
+            node,
+            one.labels,
+            OnNode(chosen.node, one),
+            min(chosen.taken_at, one.taken_at),  # a volume without room may have an older backup
+            is_lost,
         )
         for one in chosen.backups
     ]

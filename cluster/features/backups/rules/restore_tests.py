@@ -80,6 +80,8 @@ def next_restore_test(
     home = homes_of(state).get(name)
     if home is None or not home.generation or not desired.policy.backups:
         return Timestamp(0)
+    if groups.lacks_room(state, name):  # the newest backups of its group are without it
+        return Timestamp(0)
     since: int = home.generation  # the time of the first backup of this data
     if home.restore_test is not None:
         since = home.restore_test.at + LEAST_PAUSE_NS

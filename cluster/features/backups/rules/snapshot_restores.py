@@ -1,7 +1,7 @@
 """Plans to restore volumes from their off-site snapshots; `leader.repositories` finds those."""
 
 import contextlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
 from cluster.errors import FailedPrecondition, NotFound, Unavailable
@@ -10,7 +10,7 @@ from cluster.features.backups.rules.groups import BackupGroup, volumes_in
 from cluster.features.backups.rules.health import max_age_ns
 from cluster.features.backups.rules.lost_sources import node_with_data
 from cluster.features.backups.rules.offsite import groups_with, labels_of
-from cluster.features.backups.rules.offsite_choice import choose
+from cluster.features.backups.rules.offsite_choice import choose_beside
 from cluster.features.backups.rules.restore_plan import (
     AtDestination,
     RestoreOptions,
@@ -87,11 +87,12 @@ def choose_for_peers(
     found: Mapping[str, Sequence[OffsiteSnapshot]],
     peers: Sequence[BackupGroup],
     at: Timestamp | None,
+    unfit: Collection[str] = (),
 ) -> dict[str, OffsiteSnapshot]:
     """Return the snapshots of groups that are saved in one run: the last ones up to a moment.
 
     Without a moment, it is that of the last run that has all volumes, if that run is recent.
-    Volumes without such a snapshot are left out.
+    Volumes without such a snapshot are left out; `choose_beside` explains `unfit`.
     """
     usable = {
         name: [one for one in found.get(name, ()) if at is None or one.at <= at]
@@ -100,14 +101,14 @@ def choose_for_peers(
     usable = {name: snapshots for name, snapshots in usable.items() if snapshots}
     if usable and at is None:
         with contextlib.suppress(NotFound):
-            common = choose(usable, "")
+            common = choose_beside(usable, "", unfit)
             lag_ns = max(usable[name][-1].at - snapshot.at for name, snapshot in common.items())
             if lag_ns <= max_age_ns(peers[0]):
                 return common
     chosen: dict[str, OffsiteSnapshot] = {}
     for group in peers:
         if own := {name: usable[name] for name in group.names if name in usable}:
-            chosen |= choose(own, "")
+            chosen |= choose_beside(own, "", unfit)
     return chosen
 
 

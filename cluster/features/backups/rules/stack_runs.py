@@ -16,6 +16,7 @@ from cluster.features.backups.rules.groups import (
     groups_of,
     is_current,
     with_anonymous,
+    with_room,
 )
 from cluster.features.backups.rules.health import max_age_ns, with_data
 from cluster.locality.homes import homes_of
@@ -62,13 +63,13 @@ def dependencies_first(state: ClusterState, groups: Sequence[BackupGroup]) -> li
 def sets_at(state: ClusterState, names: Sequence[str], moment: Timestamp) -> list[BackupSet]:
     """Return the backups that show a group's volumes at a moment, a set for each node.
 
-    As in `groups.restorable_sets`, a set may lack volumes that are not essential, and those
-    whose backups had not begun by then.
+    As in `groups.restorable_sets`, a set may lack volumes that are not essential, those that
+    lack room, and those whose backups had not begun by then.
     """
     begun = [name for name in names if _had_backups(state, name, moment)]
     if not begun:
         return []
-    essential = essential_volumes(state, begun) or begun
+    essential = with_room(state, essential_volumes(state, begun) or begun)
     found = []
     for node in state.nodes.find("copy", essential[0]):
         sent = (one for one in node.backups if one.volume in names and one.generation)
