@@ -31,6 +31,7 @@ from cluster.locality.homes import home_node, homes_of
 from cluster.model.ids import NodeId
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volumes.offsite import CLUSTER, Offsite, Saved
+from cluster.model.volumes.unsaved_keys import TURNED_OFF, unsaved_text
 from cluster.model.volumes.volume import VolumeHome
 from cluster.store.state import ClusterState, wanted_key
 from stack.engine_api.phrases import NO_SPARE_ROOM
@@ -106,6 +107,11 @@ class Health(NamedTuple):
 def gap_in(state: ClusterState, name: str) -> str:
     """Return why backups of a volume lack a part of its data, with the remedy; else nothing."""
     home = homes_of(state).get(name)
+    if home is not None and home.unsaved_keys:
+        group = group_of(state, name)
+        # Who turns saving off and asks for no backups has a cache, and nothing to put right.
+        if home.unsaved_keys != TURNED_OFF or (group is not None and not group.is_default):
+            return unsaved_text(home.unsaved_keys)
     tasks = state.tasks.find("load", wanted_key(home.node_id)) if home is not None else ()
     unsafe = (database for task in tasks for database in task.status.unsafe_databases)
     return next((str(database) for database in unsafe if database.volume == name), "")
