@@ -20,15 +20,38 @@ def cluster(cluster: Cluster) -> Iterator[Cluster]:
     cluster.stack("backup", "rm", "shop_data", code=None)
 
 
-def release(cluster: Cluster, image: str) -> str:
+def release(cluster: Cluster, image: str, stack: str = "shop") -> str:
     """Deploy a service that appends the name of its image to a file at each start."""
     script = f"echo {image} >> /data/releases; trap exit TERM; sleep 100000 & wait"
     db = lean(update_config={"monitor": "1s"})
     db |= {"image": image, "command": ["sh", "-c", script], "volumes": ["data:/data"]}
     volumes = {"data": {"x-stack": {"backups": 1, "before_deploy": True, "verify": False}}}
+    if stack == "plain":
+        volumes = {"data": {}}
     file = cluster.compose_file({"services": {"db": db}, "volumes": volumes})
-    done = cluster.stack("deploy", "-c", file, "--stable", "0", "--resolve-image", "never", "shop")
+    done = cluster.stack("deploy", "-c", file, "--stable", "0", "--resolve-image", "never", stack)
     return done.stdout + done.stderr
+
+
+def check_a_plain_file(cluster: Cluster) -> None:
+    """Its release can be undone, and its backups go with its volume."""
+
+    def releases() -> list[str]:
+        return cluster.stack("exec", "plain_db", "cat", "/data/releases").stdout.split()
+
+    assert "Backing up" not in release(cluster, "stackyard/test:1", "plain")
+    assert "Backing up plain_data" in release(cluster, "stackyard/hello:1", "plain")
+    cluster.stack("rollback", "plain", "--with-data", "--stable", "0")
+    assert releases() == ["stackyard/test:1"] * 2
+
+    cluster.stack("rm", "plain")
+    cluster.stack("volume", "rm", "--yes", "plain_data")
+    assert "plain_data" not in cluster.stack("cluster", "doctor", code=None).stdout
+    release(cluster, "stackyard/hello:1", "plain")
+    assert releases() == ["stackyard/hello:1"]
+    wait_for("the backups to go", lambda: not cluster.rows("backup", "ls"))
+    cluster.stack("rm", "plain")
+    cluster.stack("volume", "rm", "--yes", "plain_data")
 
 
 def test_the_backup_stays_on_the_node_until_a_second_one_joins(cluster: Cluster) -> None:
@@ -40,6 +63,7 @@ def test_the_backup_stays_on_the_node_until_a_second_one_joins(cluster: Cluster)
     def problems() -> str:
         return cluster.stack("cluster", "doctor", "--json", code=None).stdout
 
+    check_a_plain_file(cluster)
     release(cluster, "stackyard/test:1")
     wait_for("the volume to be reported", lambda: cluster.rows("volume", "ls"))
     assert "does not survive the loss of h1" in release(cluster, "stackyard/hello:1")

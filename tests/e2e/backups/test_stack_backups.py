@@ -65,7 +65,7 @@ def test_one_block_brings_back_all_storage_of_a_stack(cluster: Cluster) -> None:
         shop.wait_for_content(anonymous_name("whole_queue", 1, "/data"), "written")
         cluster.stack("node", "update", "--availability", "active", "h3")
         describe(shop, "2", BLOCK)
-        assert "backups begin with this deployment" in shop.deploy()
+        assert "backups begin with this deployment" not in shop.deploy(), "it had the default"
 
         write(shop, "before")
         describe(shop, "3", BLOCK)

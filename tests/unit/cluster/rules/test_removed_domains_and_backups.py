@@ -155,6 +155,29 @@ async def test_only_the_files_own_words_end_backups(shop, former, volume, block,
     assert (f"`{missing}`" in said) == bool(missing)
 
 
+@pytest.mark.parametrize(
+    ("volume", "block", "lost"),
+    [
+        ("", "backups: 1, every: 5m, before_deploy: true", ""),
+        ("", BOTH, ""),
+        ("", "backups: 2", "backups on several nodes"),
+        ("", "backups: 1, every: 1m", "frequent backups"),
+        ("backups: 1, dump: a, restore: b", "", "dumps"),
+        ("", FAILOVER, "failover"),
+    ],
+)
+async def test_the_default_takes_over_from_keys_that_ask_for_no_more(shop, volume, block, lost):
+    await shop.node.store().update(
+        lambda tx: tx.update(replace(tx.state.cluster, reached_release="0.8.0"))
+    )
+    await shop(*DEPLOY, file=project(volume, block))
+    said = await shop(*DEPLOY, file=project(), code=1 if lost else 0)
+    assert (f"loses its {lost}" in said) == bool(lost)
+    if lost:
+        keys = said.partition("or write `")[2].partition("`")[0]
+        await shop(*DEPLOY, file=project(keys))
+
+
 async def test_a_volume_with_only_offsite_backups_keeps_them(shop: Shop) -> None:
     await shop(*DEPLOY, file=project("backups: 0", BOTH))
     assert await shop.refused(*DEPLOY, file=project("backups: 0")) == ["shop_data"]

@@ -202,6 +202,18 @@ def test_a_service_is_only_interrupted_if_the_leader_moves_its_volume() -> None:
     assert "cache is down until h1 is back" in said(now)
 
 
+def test_a_default_backup_is_renewed_only_if_that_is_quick() -> None:
+    kept = {"IsRenewed": True}
+    default = {"Wanted": 1, "IsDefault": True, "Kept": [kept]}
+    asked_for = {"Wanted": 1, "Kept": [], "Error": "no room"}
+    slow = [
+        default | {"Kept": []},
+        default | {"Kept": [kept | {"IsOnOwnNode": True}]},
+        default | {"Error": "no room"},
+    ]
+    assert rules.to_back_up([default, asked_for, *slow]) == [default, asked_for]
+
+
 def test_the_backup_after_the_stop_leaves_out_services_with_a_dump() -> None:
     now = cluster()
     policy = BackupPolicy(backups=1, dump=("pg_dump",), restore=("psql",))

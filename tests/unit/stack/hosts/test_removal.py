@@ -87,6 +87,16 @@ def test_a_backup_that_may_be_the_last_is_named_and_goes_only_when_asked(
     assert cluster.top.exists() == bool(left)
 
 
+def test_the_default_backup_of_a_removed_stack_is_no_last_one(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    listed = cluster.volumes()
+    listed["Copies"][2]["Kept"][0]["IsSpare"] = True
+    monkeypatch.setattr(cluster, "volumes", lambda: listed)
+    cluster.removal().report_data()
+    assert [line.split()[4] for line in cluster.said] == ["b"]
+
+
 @pytest.mark.parametrize("kept_as", ["daily", "before shrinking"])
 def test_older_backups_and_paths_are_named_and_the_one_before_a_shrinking_stays(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, kept_as: str
