@@ -112,9 +112,5 @@ PUSHED: Final = ": pushed, "
 They cannot import them, so a test compares their copies.
 """
 
-KEPT_AS_NEWEST: Final = "newest"
-KEPT_BEFORE_SHRINKING: Final = "before shrinking"
-"""The values of a backup's ``KeptAs`` that programs look for. They are part of the API."""
-
 NO_SPARE_ROOM: Final = Phrase("backups without a policy leave a quarter of each disk free: ")
 """Begins the stored error of a volume whose default backup does not fit, before the reasons."""

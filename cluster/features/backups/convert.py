@@ -29,7 +29,7 @@ from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volumes.offsite import Saved
 from cluster.model.volumes.volume import VolumeBackup
 from cluster.store.state import ClusterState
-from stack.engine_api.phrases import KEPT_AS_NEWEST
+from stack.engine_api import kept_reasons
 
 _Items = defaultdict[str, dict[str, Any]]
 """The items of the listing, by the name of their volume."""
@@ -122,14 +122,13 @@ def _add_kept(state: ClusterState, reasons: _Reasons, items: _Items) -> None:
         is_stale = key in stale
         usual_reasons = reasons.get(key, [])
         series = (node.id, backup.volume, is_stale)
-        is_older = series in begun or (usual_reasons and KEPT_AS_NEWEST not in usual_reasons)
+        is_older = series in begun or (usual_reasons and kept_reasons.NEWEST not in usual_reasons)
         begun.add(series)
         pins = pins_of_backup(state, backup)
         until = expiry_of(state, backup) if is_stale and not pins else None
         if until is not None:
-            usual_reasons = [
-                f"{'extra' if backup.is_extra else 'replaced'} until {time_text(until)}"
-            ]
+            reason = kept_reasons.RECENT if backup.is_extra else kept_reasons.FALLBACK
+            usual_reasons = [kept_reasons.until(reason, time_text(until))]
         shown = {
             "ID": backup.id,
             "KeptAs": [*usual_reasons, *kept_as(pins)],
