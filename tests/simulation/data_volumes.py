@@ -444,6 +444,8 @@ class HostVolumes:
                 self._resting.add(key)
             case backup_steps.ReceiveBackup() if name in self.too_large:
                 raise FailedPrecondition("No space left on device")
+            case backup_steps.ReceiveBackup():
+                self._cluster.on_backup(name, self._host.name)
             case backup_steps.ExamineBackup():
                 return backup_steps.Damage(count=1, files=("file",), digest=step.record.digest)
             case backup_steps.SumBackup():
@@ -472,8 +474,7 @@ class HostVolumes:
             ):
                 raise NotFound(f"the backup of volume {name} is gone")
             case _:
-                known = backup_steps.ReceiveBackup | backup_steps.CheckRestored
-                assert isinstance(step, known), f"no host knows {step}"
+                assert isinstance(step, backup_steps.CheckRestored), f"no host knows {step}"
         return None
 
     def _keep(self, key: tuple[str, str], record: VolumeBackup) -> None:
