@@ -144,7 +144,7 @@ def _add_kept(state: ClusterState, reasons: _Reasons, items: _Items) -> None:
         }
         if pins:
             shown["KeptUntil"] = rfc3339(max(pin.until for pin in pins))
-        if not is_stale and _lacks_anonymous(state, node, backup):
+        if backup.lacks_keys or (not is_stale and _lacks_anonymous(state, node, backup)):
             shown["IsComplete"] = False
         home = homes_of(state).get(backup.volume)
         if home is not None and home.node_id == node.id:
