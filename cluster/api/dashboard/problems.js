@@ -7,6 +7,7 @@ const LATELY_MS = 60 * 60 * 1000;
 const RECOVERED_MS = 5 * 60 * 1000; // a service that has not failed for so long is well again
 const NO_HEARTBEAT = "heartbeat failure"; // Docker's words
 const ASK_THE_DOCTOR = "`stack cluster doctor` says what to do.";
+const RESTORE_COMMAND = "`stack backup restore "; // as in stack/engine_api/phrases.py
 
 // → [{id, kind: "bad" | "warn" | "busy", title, href, what, why, next?, where, at, times, service?, task?}]
 //   what: in a few words; why: the error in full; next: what the cluster will do or the user should;
@@ -19,15 +20,36 @@ export function findProblems({ nodes, services, tasks, volumes = [], domains = [
   const isAffected = (route) => down.has(route.Service) || (route.Outage && explained.has(route.Service));
   const silent = domains.filter((route) => isAffected(route) && !route.Redirect && !route.IsShadowed);
   const found = [
+    ...lostDataProblems(services, tasks),
     ...nodes.map(nodeProblem),
     ...domainProblems(domains, silent, now),
     ...volumes.map(restoreTestProblem),
     ...(volumes.backups ?? []).map((one) => backupProblem((one.Trouble && one.IsEnough !== false) || !one.Elsewhere?.Trouble ? one : { ...one, ...one.Elsewhere, Kept: [one.Elsewhere] })),
-    ...ofServices.map((problem) => withSite(problem, silent)),
+    ...ofServices.map((problem) => withSite({ ...problem, next: withoutOffer(problem.next) }, silent)),
   ].filter(Boolean);
-  const weight = ({ kind, isSite }) => (isSite ? 0 : { bad: 1, warn: 2, busy: 3 }[kind]);
+  const weight = ({ kind, isSite, isOffer }) => (isOffer ? -1 : isSite ? 0 : { bad: 1, warn: 2, busy: 3 }[kind]);
   return found.sort((one, other) => weight(one) - weight(other) || other.at - one.at);
 }
+
+// One problem for each stack, or service without one, whose tasks wait for lost volumes. Its `next` step is the
+// managers' offer: the one command that restores them all.
+export function lostDataProblems(services, tasks) {
+  const waiting = tasks.filter((task) => task.isWanted && isOffer(task.next));
+  const byId = new Map(waiting.length ? services.map((service) => [service.id, service]) : []);
+  const found = new Map();
+  for (const task of waiting) {
+    const service = byId.get(task.serviceId);
+    if (!service) continue;
+    const href = service.stack ? `#/stacks/${encodeURIComponent(service.stack)}` : `#/services/${service.id}`;
+    found.set(href, { id: `lost ${href}`, kind: "bad", isOffer: true, title: service.stack || service.name, href, what: "waits for lost data", why: "", next: task.next, where: "", at: task.at, times: 1 });
+  }
+  return [...found.values()];
+}
+
+const isOffer = (next) => Boolean(next?.includes(RESTORE_COMMAND));
+
+// A next step for a list that shows the `lostDataProblems` too.
+export const withoutOffer = (next) => (isOffer(next) ? "" : next);
 
 // The problem of a service under the name of its site, if that is among the `silent` routes.
 function withSite(problem, silent) {
@@ -189,12 +211,46 @@ function lastError(tasks) {
   return last;
 }
 
-// The names of the volumes whose data a service needs, and which get no backups.
+// The names of the volumes and bind mounts whose data a service needs, and which get no backups.
 export function volumesWithoutBackups(volumes) {
-  const saved = new Set(volumes.backups.filter((one) => one.Wanted || one.Elsewhere).map((one) => one.Name));
-  const hasLiveData = (one) => one.Use === "data" && one.Services.length > 0 && !one.IsRenewable;
-  return [...new Set(volumes.filter((one) => hasLiveData(one) && !saved.has(one.Name)).map((one) => one.Name))];
+  const saved = new Set(volumes.backups.filter(getsBackups).map((one) => one.Name));
+  const bare = volumes.filter((one) => hasLiveData(one) && !saved.has(one.Name));
+  return [...new Set([...bare, ...(volumes.paths ?? [])].map((one) => one.Name))];
 }
+
+export const getsBackups = (backups) => Boolean(backups.Wanted || backups.Elsewhere);
+
+const hasLiveData = (volume) => ["data", "own"].includes(volume.Use) && !volume.Aside && volume.Services.length > 0 && !volume.IsRenewable;
+
+// An item of `volumes.backups` with its newest intact backup on a node, and the times of that and of the off-site one.
+export function withNewest(backups) {
+  const onNode = backups.Kept.find((one) => one.IsRenewed && !one.IsDamaged); // the newest is first
+  const onNodeAt = Date.parse(onNode?.TakenAt) || 0;
+  const offsiteAt = Date.parse(backups.Elsewhere?.TakenAt) || 0;
+  return { ...backups, onNode, onNodeAt, offsiteAt, newestAt: Math.max(onNodeAt, offsiteAt) };
+}
+
+// Whether a backup of a volume would outlast its node: {kind, label, at}. `backups` is its item in `volumes.backups`.
+// The result is null for what no service needs, such as an old copy.
+export function protectionOf(volume, backups) {
+  if (volume.Use === "data" && backups && getsBackups(backups)) {
+    const { Kept, onNode, offsiteAt, Trouble } = withNewest(backups);
+    const away = Kept.find((one) => one.IsRenewed && !one.IsDamaged && !one.IsOnOwnNode);
+    const kind = Trouble || backups.Elsewhere?.Trouble ? "warn" : "ok";
+    const awayAt = Date.parse(away?.TakenAt) || 0;
+    if (away && awayAt >= offsiteAt) return { kind: away.NodeState === "ready" ? kind : "warn", label: `on ${away.Node}`, at: awayAt };
+    if (offsiteAt) return { kind, label: "off-site", at: offsiteAt };
+    if (Kept.some((one) => one.IsRenewed && one.IsDamaged)) return { kind: "bad", label: "damaged", at: 0 };
+    return { kind: "warn", label: onNode ? "same node only" : "none yet", at: 0 };
+  }
+  if (volume.IsRenewable) return { kind: "off", label: "not needed", at: 0 };
+  return hasLiveData(volume) ? UNPROTECTED : null;
+}
+
+export const UNPROTECTED = { kind: "warn", label: "none", at: 0 };
+
+// Whether the failure of a backup that the user has begun is history: a newer one has reached the same place.
+export const isSuperseded = (job, newest) => Boolean(job.Error) && (job.isOffsite ? newest.offsiteAt : newest.onNodeAt) > job.endedAt;
 
 // What the states of a roll-out mean.
 export const ROLLOUTS = {

@@ -1,20 +1,21 @@
 // The age of each volume's newest backups, and the button that takes one. The leader runs the backup, so
-// it goes on if the user leaves; its steps stay in the list until the dashboard is reloaded.
+// it goes on if the user leaves; its steps stay in the list until the user closes them, or a newer backup
+// makes a failure history.
 
 import { get, send } from "../api.js";
 import { makeCell } from "../cell.js";
+import { serverTime } from "../clock.js";
 import { Ago, Badge, canWrite, Card, html, seesWhole, StateDot, toast, useCell, useState } from "../components.js";
-import { volumesWithoutBackups } from "../problems.js";
+import { getsBackups, isSuperseded, volumesWithoutBackups, withNewest } from "../problems.js";
 import { ask } from "../questions.js";
 import { refresh, useLive } from "../store.js";
 
 const CLUSTER = "(cluster)"; // the name under which the cluster's own off-site backup is listed
 const BACKUPS_SHOWN = 5;
-const UNSAVED_NAMED = 5;
 const POLL_MS = 1000;
 const PLACES = { "on another node": "backup", "off-site": "offsite-backup" }; // with the end of their routes
 
-const jobs = makeCell(new Map()); // by volume: {Steps, Error, IsDone}
+const jobs = makeCell(new Map()); // by volume: {Steps, Error, IsDone, isOffsite, endedAt}
 export const finishedBackups = makeCell(0);
 
 // Nothing if the cluster has no data. Without `isWhole`, a long list begins with the oldest backups only.
@@ -22,15 +23,14 @@ export function NewestBackups({ isWhole, text = "" }) {
   const { volumes } = useLive("volumes");
   const begun = useCell(jobs);
   if (!volumes) return null;
-  const rows = volumes.backups.filter((one) => one.Wanted || one.Elsewhere).map(withNewest);
-  const unsaved = volumesWithoutBackups(volumes);
+  const rows = volumes.backups.filter(getsBackups).map(withNewest);
+  const unsaved = volumesWithoutBackups(volumes).filter((name) => name.toLowerCase().includes(text));
   if (!rows.length && !unsaved.length) return null;
   const place = (one) => (begun.has(one.Name) ? 0 : one.newestAt); // a new backup must not push its result out of sight
   const shown = rows.filter((one) => one.Name.toLowerCase().includes(text)).sort((one, other) => place(one) - place(other));
-  const more = unsaved.length > UNSAVED_NAMED ? ` and ${unsaved.length - UNSAVED_NAMED} more` : "";
   return html`<${Card} title="Newest backups">
     <${FirstRows} class="newest" most=${isWhole ? Infinity : BACKUPS_SHOWN} rows=${shown} show=${(one) => html`<${Row} key=${one.Name} volume=${one} />`} />
-    ${unsaved.length > 0 && html`<p class="note">Volumes without backups: ${unsaved.slice(0, UNSAVED_NAMED).join(", ")}${more}. To back one up, give it <code>x-stack: {backups: 1}</code>.</p>`}
+    ${unsaved.length > 0 && html`<p class="note">Volumes without backups: ${unsaved.join(", ")}. To back a volume up, give it <code>x-stack: {backups: 1}</code>. Bind mounts get no backups.</p>`}
   </${Card}>`;
 }
 
@@ -42,13 +42,6 @@ export function FirstRows({ class: kind, rows, most, show }) {
     <ul class="${kind} rows">${(isWhole ? rows : rows.slice(0, most)).map(show)}</ul>
     ${!isWhole && rows.length > most && html`<button type="button" onClick=${() => setWhole(true)}>Show all ${rows.length}</button>`}
   `;
-}
-
-function withNewest(volume) {
-  const onNode = volume.Kept.find((one) => one.IsRenewed && !one.IsDamaged); // the newest is first
-  const onNodeAt = Date.parse(onNode?.TakenAt) || 0;
-  const offsiteAt = Date.parse(volume.Elsewhere?.TakenAt) || 0;
-  return { ...volume, onNode, onNodeAt, offsiteAt, newestAt: Math.max(onNodeAt, offsiteAt) };
 }
 
 function Row({ volume }) {
@@ -65,7 +58,7 @@ function Row({ volume }) {
       </p>
     </div>
     ${mayBackUp && html`<button type="button" aria-label=${`Back up ${name}`} disabled=${job && !job.IsDone} onClick=${() => backUp(volume)}>Back up</button>`}
-    ${job && html`<${Progress} job=${job} />`}
+    ${job && !isSuperseded(job, volume) && html`<${Progress} name=${name} job=${job} />`}
   </li>`;
 }
 
@@ -74,20 +67,29 @@ function NodeNote({ backup }) {
   return backup.NodeState !== "ready" && html`<${StateDot} state=${backup.NodeState} />`;
 }
 
-function Progress({ job }) {
+function Progress({ name, job }) {
   const [state, label] = job.Error ? ["failed", "The backup has failed"] : job.IsDone ? ["succeeded", "Backed up"] : ["starting", "Backing up"];
   return html`<div class="last-lines" role="status">
-    <${StateDot} state=${state} label=${job.isUnknown ? "The result is not known" : label} />
+    <div class="job-head">
+      <${StateDot} state=${state} label=${job.isUnknown ? "The result is not known" : label} />
+      ${job.IsDone &&
+      html`<span class="muted"><${Ago} time=${job.endedAt} /></span>
+        <button type="button" class="quiet" aria-label=${`Close the result for ${name}`} onClick=${() => forget(name)}>×</button>`}
+    </div>
     ${job.Steps.map((step, at) => html`<p key=${at}>${step}</p>`)}
     ${job.Error && html`<p class="error-text">${job.Error}</p>`}
   </div>`;
 }
 
+const forget = (name) => jobs.set(new Map([...jobs.get()].filter(([other]) => other !== name)));
+
 async function backUp({ Name: name, Wanted: wanted, Elsewhere: offsite }) {
   const [onNode, outside] = Object.keys(PLACES);
   const places = [wanted > 0 && onNode, offsite && outside].filter(Boolean);
   let id;
+  let isOffsite;
   const run = async ({ place = places[0] }) => {
+    isOffsite = place === outside;
     ({ ID: id } = await send("POST", `/stackyard/volumes/${encodeURIComponent(name)}/${PLACES[place]}`));
   };
   const isBegun = await ask({
@@ -97,12 +99,12 @@ async function backUp({ Name: name, Wanted: wanted, Elsewhere: offsite }) {
     fields: places.length > 1 ? [{ name: "place", label: "Where", options: places, value: onNode }] : [],
     run,
   });
-  if (isBegun) await follow(name, id);
+  if (isBegun) await follow(name, id, isOffsite);
 }
 
-async function follow(name, id) {
+async function follow(name, id, isOffsite) {
   let job = { Steps: [], Error: "", IsDone: false };
-  const show = () => jobs.set(new Map(jobs.get()).set(name, job));
+  const show = () => jobs.set(new Map(jobs.get()).set(name, { ...job, isOffsite, endedAt: serverTime() }));
   show();
   while (!job.IsDone) {
     await new Promise((resolve) => setTimeout(resolve, POLL_MS));

@@ -18,7 +18,7 @@ import {
 } from "../components.js";
 import { compareNames, count, image, userName } from "../format.js";
 import { linkOf } from "../links.js";
-import { conditionOf, hasFailed, ROLLOUTS } from "../problems.js";
+import { conditionOf, hasFailed, lostDataProblems, ROLLOUTS, withoutOffer } from "../problems.js";
 import { useLive } from "../store.js";
 import { FirstDomain } from "./domains.js";
 import { LastLines } from "./last_lines.js";
@@ -119,13 +119,16 @@ export function ServiceTable({ services, tasks, nodes, isPlain }) {
     if (!isRolling && !task && !problem) return null;
     return html`
       ${isRolling && html`<p><${StateDot} state=${state} label=${ROLLOUTS[state]} /> <span class="muted">${service.rollout.message}</span></p>`}
-      ${task && html`<${LastError} isDown=${isDown} task=${task} nodes=${nodes} />`}
+      ${task && html`<${LastError} isDown=${isDown} task=${{ ...task, next: withoutOffer(task.next) }} nodes=${nodes} />`}
       ${problem && html`<${PresentProblem} problem=${problem} next=${next} />`}
       <${WayBack} service=${service} />
     `;
   };
+  const offers = lostDataProblems(services, tasks).map(
+    ({ id, title, what, next }) => html`<div key=${id} class="notice bad inside"><p><b>${title} ${what}.</b></p><${NextStep} text=${next} /></div>`,
+  );
   // several tables below each other need their headings for screen readers only
-  return html`<${Table} caption="Services" class=${`services ${isPlain ? "plain" : ""}`} isFixed=${isPlain} columns=${columns} rows=${services} href=${(one) => `#/services/${one.id}`} more=${more} sortBy=${SORT} />`;
+  return html`${offers}<${Table} caption="Services" class=${`services ${isPlain ? "plain" : ""}`} isFixed=${isPlain} columns=${columns} rows=${services} href=${(one) => `#/services/${one.id}`} more=${more} sortBy=${SORT} />`;
 }
 
 const SORT = { column: "Service", isDown: false };

@@ -3,6 +3,7 @@
 import { get } from "../api.js";
 import { Ago, Badge, Card, Empty, Filter, html, Page, StateDot, Table, toast, useMemo, useState, Waiting } from "../components.js";
 import { bytes, count } from "../format.js";
+import { protectionOf, UNPROTECTED } from "../problems.js";
 import { volumesOf } from "../shape.js";
 import { useLive } from "../store.js";
 import { NewestBackups } from "./backups.js";
@@ -16,7 +17,7 @@ export default function Volumes() {
   const text = wanted.trim().toLowerCase();
   const fits = (row) => [row.Name, row.Node, ...row.Services].some((part) => part.toLowerCase().includes(text));
   const shown = rows.filter(fits);
-  const paths = live.volumes.paths.filter(fits);
+  const paths = live.volumes.paths.filter(fits).map((one) => ({ ...one, protection: UNPROTECTED }));
   const names = new Set(rows.map((row) => row.Name)).size;
   const oldCopies = rows.filter((row) => row.Use === "copy").length;
   const backups = backupRows(live.volumes.backups.filter((one) => one.Name.toLowerCase().includes(text)));
@@ -62,7 +63,10 @@ export default function Volumes() {
   </${Page}>`;
 }
 
-const rowsOf = (volumes, sizes) => volumes.map((one) => ({ ...one, size: sizes?.get(one.id) }));
+function rowsOf(volumes, sizes) {
+  const backups = new Map(volumes.backups.map((one) => [one.Name, one]));
+  return volumes.map((one) => ({ ...one, size: sizes?.get(one.id), protection: protectionOf(one, backups.get(one.Name)) }));
+}
 
 const COLUMNS = [
   { title: "Volume", cell: (one) => html`<b>${one.Name}</b>`, value: (one) => one.Name },
@@ -72,13 +76,14 @@ const COLUMNS = [
     value: (one) => one.Node,
   },
   { title: "Holds", cell: (one) => html`<${Use} volume=${one} />`, value: (one) => one.Use },
+  { title: "Backup", cell: (one) => html`<${Protection} protection=${one.protection} />`, value: (one) => one.protection?.at ?? Infinity },
   { title: "Verified", cell: (one) => html`<${RestoreTest} test=${one.Proof} />`, value: (one) => one.Proof?.WorkedAt ?? "" },
   { title: "Services", minor: true, cell: (one) => one.Services.join(", ") || html`<span class="muted">none</span>`, value: (one) => one.Services.join() },
   { title: "Size", align: "end", value: (one) => one.size, format: bytes },
   { title: "Created", minor: true, cell: (one) => html`<${Ago} time=${one.CreatedAt && Date.parse(one.CreatedAt)} />`, value: (one) => one.CreatedAt ?? "" },
 ];
 
-const PATH_COLUMNS = [{ ...COLUMNS[0], title: "Path" }, COLUMNS[1], { ...COLUMNS[4], minor: false }];
+const PATH_COLUMNS = [{ ...COLUMNS[0], title: "Path" }, COLUMNS[1], COLUMNS[3], { ...COLUMNS[5], minor: false }];
 
 // a row for each backup, and one for a volume that has none
 const backupRows = (volumes) =>
@@ -109,6 +114,12 @@ function BackupState({ backup }) {
 
 const NodeNote = ({ volume }) =>
   volume.NodeState && volume.NodeState !== "ready" && html`<${StateDot} state=${volume.NodeState} />`;
+
+function Protection({ protection }) {
+  if (!protection) return "–";
+  const { kind, label, at } = protection;
+  return html`<${Badge} kind=${kind}>${label}</${Badge}> ${at > 0 && html`<${Ago} time=${at} />`}`;
+}
 
 function RestoreTest({ test }) {
   if (!test) return "–";

@@ -13,7 +13,7 @@ const { serverTime, setClock } = await load("clock");
 const { differencesOf, revisionChanges, revisionOutcomes, revisionToReturnTo } = await load("differences");
 const { KEPT, partsOf, readLog, withLines } = await load("log_lines");
 const { linkOf } = await load("links");
-const { conditionOf, findProblems, volumesWithoutBackups } = await load("problems");
+const { conditionOf, findProblems, isSuperseded, protectionOf, volumesWithoutBackups } = await load("problems");
 const { binaryBytes, binaryBytesOf, bytes, since, userName } = await load("format");
 const { findRoute } = await load("routes");
 const { domainsOf, makeList, nodeOf, presentTasks, serviceOf, taskName, taskOf, usageOf, withNames } = await load("shape");
@@ -360,6 +360,41 @@ test("unused volumes and a project's files do not lack backups", () => {
   const volumes = [volume("rows"), volume("rows"), volume("saved"), volume("old", { Services: [] }), volume("conf", { IsRenewable: true })];
   volumes.backups = [{ Name: "saved", Wanted: 1 }];
   assert.deepEqual(volumesWithoutBackups(volumes), ["rows"]);
+  volumes.push(volume("each", { Use: "own" }), volume("former", { Use: "own", Aside: "set aside" }));
+  volumes.paths = [{ Name: "/srv" }];
+  assert.deepEqual(volumesWithoutBackups(volumes), ["rows", "each", "/srv"]);
+});
+
+test("only an intact backup off a volume's node protects it", () => {
+  const volume = { Name: "rows", Use: "data", Services: ["db"] };
+  const TakenAt = "2026-01-02T10:00:00Z";
+  const kept = (more) => ({ Wanted: 1, Kept: [{ Node: "h2", NodeState: "ready", IsRenewed: true, TakenAt, ...more }] });
+  const said = (backups, more) => Object.values(protectionOf({ ...volume, ...more }, backups) ?? {}).slice(0, 2).join(" ");
+  assert.equal(said(kept()), "ok on h2");
+  assert.equal(said(kept({ NodeState: "down" })), "warn on h2");
+  assert.equal(said(kept({ IsOnOwnNode: true })), "warn same node only");
+  assert.equal(said({ ...kept({ IsOnOwnNode: true }), Elsewhere: { TakenAt } }), "ok off-site");
+  assert.equal(said(kept({ IsDamaged: true })), "bad damaged");
+  assert.equal(said(kept({ IsRenewed: false })), "warn none yet");
+  assert.equal(said({ ...kept({ IsRenewed: false }), Wanted: 0 }), "warn none");
+  assert.equal(said(undefined, { IsRenewable: true }), "off not needed");
+  assert.equal(said(kept(), { Use: "copy" }), "");
+});
+
+test("a failed backup is history once a newer one has reached the same place", () => {
+  const failed = { Error: "h2 is down", endedAt: 5 };
+  assert.equal(isSuperseded(failed, { onNodeAt: 6, offsiteAt: 0 }), true);
+  assert.equal(isSuperseded(failed, { onNodeAt: 4, offsiteAt: 6 }), false);
+  assert.equal(isSuperseded({ ...failed, isOffsite: true }, { onNodeAt: 6, offsiteAt: 0 }), false);
+});
+
+test("the command for a stack's lost volumes comes first, and only once", () => {
+  const NextStep = "`stack backup restore a b` restores it.";
+  const Status = { State: "pending", Err: "no suitable node", Cause: "its volume is lost", NextStep, Timestamp: "2026-01-02T10:00:00Z" };
+  const tasks = ["db", "web"].map((ServiceID) => taskOf({ ServiceID, DesiredState: "running", Status, Spec: {} }));
+  const services = ["db", "web"].map((name) => ({ ...service(name, 0, 1), stack: "shop" }));
+  const found = findProblems({ nodes: makeList([]), services, tasks }, NOW);
+  assert.deepEqual(found.map(({ title, next }) => [title, next]), [["shop", NextStep], ["db", ""], ["web", ""]]);
 });
 
 test("a domain without a healthy task needs attention, unless it redirects or is stopped", () => {
