@@ -1,4 +1,4 @@
-# Three web servers, and a PostgreSQL database that is backed up to another node.
+# Three web servers, and a PostgreSQL database that the cluster backs up to another node by default.
 
 services:
   web:
@@ -32,4 +32,3 @@ services:
 
 volumes:
   data:
-    x-stack: {backups: 1, every: 15m}

@@ -14,7 +14,7 @@ QUICK = "quick"
 
 OF_FEATURES = {
     "alerts": (
-        "tests/e2e/monitoring/test_alerts.py::test_a_webhook_hears_of_a_service_that_cannot_run",
+        "tests/e2e/backups/test_power_cut.py::test_one_printed_command_brings_a_plain_site_back",
     ),
     "backups": (
         "tests/e2e/backups/test_backups.py::test_a_ruined_volume_goes_back_to_yesterday",
@@ -88,7 +88,7 @@ OF_THE_CORE = (
     "tests/e2e/clients/test_ssh.py::test_both_clients_work_over_ssh",
     "tests/e2e/clients/test_port_forward.py::test_psql_and_pg_dump_reach_a_private_database_over_ssh",
     "tests/e2e/managers/test_tokens.py::test_a_token_works_at_every_manager_until_it_is_removed",
-    "tests/e2e/managers/test_dashboard.py::test_buttons_change_services_and_nodes",
+    "tests/e2e/managers/test_dashboard_dialogs.py::test_buttons_change_services_and_nodes",
 )
 
 QUICK_TESTS = (*OF_THE_CORE, *(test for tests in OF_FEATURES.values() for test in tests))

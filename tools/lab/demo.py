@@ -12,8 +12,10 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from http.client import HTTPException
 from pathlib import Path
+from typing import Any
 from urllib.request import ProxyHandler, build_opener
 
+from stack.engine_api.phrases import RESTORE_COMMAND
 from tools.lab.host import ROOT, LabError, home_cgroup, kill, remember, running
 from tools.lab.lab import Lab
 from tools.lab.shell import argv_in_shell, require_outside_shell, shell_environment
@@ -109,6 +111,7 @@ def lose_database(lab: Lab, url: str) -> None:
     for _ in range(5):
         before = request(url, body=b"")
     print(f"   after five new orders, {url} says: {before}")
+    say("the database is backed up every five minutes; the tour does not wait for the next time")
     stack(lab, "backup", "run", "shop_data")
     service = lab.stackd(1, "GET", "/services/shop_db")["ID"]
     [node] = {
@@ -121,12 +124,19 @@ def lose_database(lab: Lab, url: str) -> None:
     lab.poweroff(host)
     wait_for(f"the manager to notice that {host} is down", lambda: node not in ready_nodes(lab))
     stack(lab, "node", "ls")
-    stack(lab, "backup", "restore", "--yes", "shop_data")
+    wait_for("the next step", lambda: any(map(has_offer, lab.stackd(1, "GET", "/tasks"))))
+    arguments = RESTORE_COMMAND.after(stack(lab, "status", "shop")).partition("`")[0]
+    stack(lab, "backup", "restore", *arguments.split())
     expect(url, before)
     say("all orders are back; any placed after the last backup would have been lost")
     print(f"   $ scripts/lab poweron {host}", flush=True)
     lab.poweron(host)
     wait_for(f"{host} to return", lambda: node in ready_nodes(lab))
+
+
+def has_offer(task: dict[str, Any]) -> bool:
+    """Whether a task waits for a lost volume, and names the command that restores it."""
+    return RESTORE_COMMAND.is_in(task["Status"].get("Err", ""))
 
 
 @contextmanager

@@ -5,7 +5,6 @@ Its named volume is mounted one level too high, so all its rows are in an anonym
 
 import contextlib
 import json
-import signal
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -16,8 +15,7 @@ from stack.engine_api.anonymous_volumes import THROWAWAY_LABEL, anonymous_name
 from stack.engine_api.backup_policy import BackupPolicy
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tools.lab.cluster import MANAGER, WORKERS, Cluster, lean, wait_for
-from tools.lab.host import environment
-from tools.lab.programs import tool
+from tools.lab.restic_hosts import restart_with_restic
 from tools.workloads.checkouts import Checkout, printed_commands
 from tools.workloads.deploying_machines import Machine, manager
 from tools.workloads.real_databases import ACCOUNT, PGDATA, POSTGRES_IMAGE, add_rows, postgres, rows
@@ -62,13 +60,6 @@ def started(machine: Machine, name: str, **policy: Any) -> Checkout:
     add_rows(project, 100)
     project.wait_for_content(anonymous_name(f"{name}_db", 1, PGDATA), "written")
     return project
-
-
-def restart_with_restic(cluster: Cluster, host: int) -> None:
-    path = f"{environment()['PATH']}:{tool('restic')}/usr/bin"
-    cluster.lab.kill_stackd(host, signal.SIGTERM)
-    cluster.lab.start_stackd(host, variables={"PATH": path})
-    cluster.wait_for_node(host, "ready")
 
 
 def type_printed(project: Checkout, said: str, word: str, *options: str) -> None:
