@@ -18,7 +18,6 @@ from cluster.features.backups.loss_findings import (
 from cluster.features.backups.rules.fitting_nodes import is_alone
 from cluster.features.backups.rules.groups import (
     backed_up_names,
-    backup_sets,
     desired_backups,
 )
 from cluster.features.backups.rules.health import (
@@ -31,7 +30,8 @@ from cluster.features.backups.rules.health import (
 )
 from cluster.features.backups.rules.held_moments import backup_before
 from cluster.features.backups.rules.keepers import lack_of_nodes, targets
-from cluster.features.backups.rules.lost_volumes import age_of
+from cluster.features.backups.rules.lost_sources import source_of
+from cluster.features.backups.rules.lost_volumes import CommonMoments, age_of
 from cluster.features.backups.rules.offsite import PAUSED, saved_of
 from cluster.features.backups.rules.pins import pins_of_backup
 from cluster.features.backups.rules.restore_tests import LATE_NS, next_restore_test
@@ -263,6 +263,7 @@ def volume_findings(state: ClusterState) -> Iterator[Finding]:
         if not is_renewable(state, name)
     }
     yield from loss_findings(state, needed)
+    known: CommonMoments = {}
     for name, home in homes_of(state).items():
         node = state.node(home.node_id)
         if name not in needed or home.may_create or home.is_awaited or doubt_about(state, name):
@@ -275,9 +276,10 @@ def volume_findings(state: ClusterState) -> Iterator[Finding]:
             text = f"volume {name} is missing, and its services wait for it"
         else:
             continue
-        load = f"volume load {name} -i FILE --node NODE"
-        way = f"backup restore {name}" if backup_sets(state, [name]) else load
-        remedy = f"stack {way}, or start empty: stack volume use {name} NODE"
+        if source_of(state, name, known) is not None:
+            continue  # `offers` has one finding for all such volumes of a stack
+        load = f"stack volume load {name} -i FILE --node NODE"
+        remedy = f"{load}, or start empty: stack volume use {name} NODE"
         yield finding("error", "volumes", home, text, remedy)
 
 

@@ -19,6 +19,7 @@ from stack.console.volume_jobs import data_job, print_steps
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.well_known import NAMESPACE_LABEL
+from stack.engine_api.wording import name_some
 from stack.errors import StackError, UsageError
 from stack.features.backups.offsite import slow_request
 from stack.features.backups.options import id_option, volumes_argument
@@ -30,6 +31,8 @@ _VOLUME_NAME: Final = re.compile(r"\w[\w.-]*")
 
 _SNAPSHOT_ID: Final = re.compile(r"[0-9a-f]{8}|[0-9a-f]{64}")
 """The short and the full ID of a snapshot. Backups on nodes are listed with 12 characters."""
+
+_MAX_NAMED: Final = 3  # volumes at the start of each line of progress
 
 _OFFSITE_PATH: Final = "/stackyard/elsewhere/restore"
 
@@ -160,7 +163,7 @@ def restore(
     def begin() -> str:
         return str(slow_request(client, "POST", request.begin_path, query)["ID"])
 
-    subject = choice.target or ", ".join(names)
+    subject = choice.target or name_some(names, _MAX_NAMED)
     with data_job(client, subject, begin) as job_id:
         print_steps(client, subject, job_id)
         wait_for_sites(client, plan["Volumes"])
@@ -268,7 +271,8 @@ def _confirmed(plan: Json, names: Sequence[str], choice: _Choice, *, yes: bool) 
             confirm(f"Replace all data in volume {volumes}?", yes=yes)
         return {"replace": 1} if yes or (plan["ReplacesData"] and can_ask()) else {}
     unnamed = [f"the present data of {name}" for name in _further_volumes(plan, names, choice)]
-    unnamed += (f"what only a newer backup has of {name}" for name in plan.get("PassedOver", ()))
+    if passed_over := plan.get("PassedOver"):
+        unnamed.append(f"the writes that only a newer backup of {', '.join(passed_over)} has")
     confirm(f"Restore {volumes} on {plan['Target']}?", yes=yes, unnamed=unnamed)
     # While a person thinks, a newer backup may be made of data that is already damaged.
     return {"choice": plan["Choice"]} if can_ask() and not yes else {}

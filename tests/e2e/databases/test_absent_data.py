@@ -98,14 +98,15 @@ def test_databases_wait_after_a_prune_until_their_volumes_are_restored(
     prune(cluster)
     cluster.lab.engine(HOME, "POST", "/volumes/create", {"Name": "pruned_rows"})
     project.type("stack start --timeout 5", code=4)
-    for service, volume in volumes.items():
-        assert "is missing there" in reason(project, service, f"`stack backup restore {volume}`")
+    command = f"stack backup restore {' '.join(sorted(volumes.values()))}"
+    for service in volumes:
+        assert "is missing there" in reason(project, service, f"`{command}`")
     assert not cluster.containers(all_states=True)
     assert project.type("stack volume ls").count("missing") == 2
-    assert "".join(project.findings()).count("is missing, and its services wait") == 2
+    assert "".join(project.findings()).count(command) == 1
 
-    for command in printed_commands(project.type("stack ps --no-trunc pruned"), "backup restore"):
-        project.type(f"{command} --yes")
+    assert printed_commands(project.type("stack ps pruned"), "backup restore") == [command]
+    project.type(command)
     assert (rows(project), rows(project, "named")) == (100, 100)
     project.type("stack down -v -y")
 

@@ -173,7 +173,7 @@ async def _plan_volumes(api: RequestContext, request: ApiRequest) -> RestorePlan
     names = _names(request.parameter("name"))
     named = None
     if lenient_flag(request.query, "any_source") and not (backup_id or wanted.keeper or target):
-        named = lost_restores.sort_out(state, names, wanted, api.clock.now())
+        named = lost_restores.sort_out(state, names, wanted)
     if named is None:
         return own_backups.plan_volumes(state, names, wanted, api.clock.now())
     repositories = api.node.leading_part(BackupControl).repositories

@@ -5,7 +5,6 @@ names the backup that a restore would take. `node_loss` adds the services.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
 from shlex import quote
 from typing import Literal, NamedTuple
 
@@ -14,21 +13,24 @@ from cluster.features.backups.rules import groups
 from cluster.features.backups.rules.failover import check_target
 from cluster.features.backups.rules.health import healths
 from cluster.features.backups.rules.loss_trial import Trial
+from cluster.features.backups.rules.lost_sources import Source, losses_of, source_of
 from cluster.features.backups.rules.lost_volumes import (
     age_of,
+    best_place,
     choose_backups,
     fails_over_after_s,
     is_restored_unasked,
     lost_with,
 )
-from cluster.features.backups.rules.obstacles import is_left_to_peers, shown_name
+from cluster.features.backups.rules.obstacles import is_left_to_peers, owner_name, shown_name
+from cluster.features.backups.rules.offers import restore_command, services_with
 from cluster.features.backups.rules.offsite import offsite_of
 from cluster.features.volumes.convert import services_by_volume
 from cluster.features.volumes.paths import KeptPath
 from cluster.locality.homes import homes_of
 from cluster.locality.paths import is_on_network
 from cluster.locality.renewal import is_renewable
-from cluster.locality.storage import Storage, elsewhere_in, mounted_by
+from cluster.locality.storage import Storage, elsewhere_in, mounted_by, storage_map
 from cluster.locality.takeover import takeover_command
 from cluster.model.nodes.node import Node
 from cluster.model.tasks.task_state import TaskState
@@ -60,6 +62,7 @@ def fates(
     desired = (groups.group_of(before, name) for name in names)
     in_dumps = groups.below_dumps(before, {name for one in desired if one for name in one.dumps})
     failovers = _failovers(trial, names, now)
+    offered = _offered(trial.state, names)
     anonymous = before.cluster.anonymous_volumes if before.cluster else {}
     users = services_by_volume(before) if names else {}
     for name in names:
@@ -67,7 +70,8 @@ def fates(
         if name in in_dumps or elsewhere_in(before).has(volume):
             continue
         if not is_renewable(before, name):
-            fate = _with_needed_leader(trial, _fate_of(trial, volume, failovers, now))
+            restore = offered.get(name) or _own_restore(trial.state, name)
+            fate = _with_needed_leader(trial, _fate_of(trial, volume, restore, failovers, now))
             yield fate if name in users else _as_unused(fate)
         elif name not in anonymous:
             text = "It has only files of the project, so another node can make it anew."
@@ -92,6 +96,13 @@ def only_backups_on(state: ClusterState, node: Node) -> list[str]:
         for health in healths(state)
         if {kept.node.id for kept in health.sets if kept.node.status.state != "down"} == {node.id}
     ]
+
+
+class _Restore(NamedTuple):
+    """The backups of a volume, and the command that restores them."""
+
+    source: Source
+    command: str
 
 
 class _Failover(NamedTuple):
@@ -133,7 +144,11 @@ def _failovers(trial: Trial, names: Sequence[str], now: Timestamp) -> Mapping[st
 
 
 def _fate_of(
-    trial: Trial, volume: Storage, failovers: Mapping[str, _Failover], now: Timestamp
+    trial: Trial,
+    volume: Storage,
+    restore: _Restore | None,
+    failovers: Mapping[str, _Failover],
+    now: Timestamp,
 ) -> Fate:
     state = trial.state
     name = volume.name
@@ -142,8 +157,8 @@ def _fate_of(
     offsite_at = saved.at if saved is not None else Timestamp(0)
     every = groups.restorable_sets(state, lost_with(state, name))
     others = [kept for kept in every if kept.node.id != trial.node.id]
-    if restore := _restore_of(state, name, others, now):
-        chosen, command = restore
+    if restore is not None and restore.source.on_nodes:
+        chosen = best_place(state, name, restore.source.on_nodes)
         text = _about_backup(f"on {chosen.node.shown_name}", chosen.taken_at, now)
         if offsite_at > chosen.taken_at:
             text += f" The off-site backup is newer: {age_of(offsite_at, now).text} old."
@@ -155,11 +170,10 @@ def _fate_of(
             text += f" There is no automatic failover, as {failover.obstacle}."
         elif obstacle := _against_start(state, chosen):
             text += f" That alone does not start its services: {obstacle}."
-        return Fate(volume, "restore by hand", text, command, chosen.taken_at)
-    if offsite_at:
-        command = f"stack backup restore --offsite {quote(name)} --node NODE"
+        return Fate(volume, "restore by hand", text, restore.command, chosen.taken_at)
+    if restore is not None and offsite_at:
         text = _about_backup("off-site", offsite_at, now)
-        return Fate(volume, "off-site only", text, command, offsite_at)
+        return Fate(volume, "off-site only", text, restore.command, offsite_at)
     if others:
         text = f"No backup can be restored at present: {_why_not(state, name, others[0], now)}."
         return Fate(volume, "blocked", text, "", others[0].taken_at)
@@ -199,18 +213,24 @@ def _with_needed_leader(trial: Trial, fate: Fate) -> Fate:
     return fate._replace(text=text, command="stack backup cluster restore --from DESTINATION")
 
 
-def _restore_of(
-    state: ClusterState, name: str, others: Sequence[groups.BackupSet], now: Timestamp
-) -> tuple[groups.BackupSet, str] | None:
-    """Return the newest backups that can be restored, with the command that does it."""
-    command = f"stack backup restore {quote(name)}"
-    with suppress(FailedPrecondition, NotFound):
-        return choose_backups(state, name, None, now), command
-    for kept in others:
-        with suppress(FailedPrecondition, NotFound):
-            chosen = choose_backups(state, name, kept.node, now)
-            return chosen, f"{command} --from-node {quote(kept.node.shown_name)}"
-    return None
+def _offered(state: ClusterState, names: Sequence[str]) -> dict[str, _Restore]:
+    """Return the backups and the command of each volume that the offer of its owner restores."""
+    storages = storage_map(state)
+    users = (storages.group_of(Storage("volume", name)).services for name in names)
+    owners = {owner_name(service): service for services in users for service in services}
+    found = {}
+    for service in owners.values():
+        sources = losses_of(state, services_with(state, service)).sources
+        command = restore_command(sources)
+        for source in sources:
+            found |= dict.fromkeys(source.names, _Restore(source, command))
+    return found
+
+
+def _own_restore(state: ClusterState, name: str) -> _Restore | None:
+    """Return how a volume that no offer names is restored, such as one that no service uses."""
+    source = source_of(state, name, {})
+    return _Restore(source, restore_command([source])) if source is not None else None
 
 
 def _about_backup(where: str, taken_at: Timestamp, now: Timestamp) -> str:

@@ -14,7 +14,7 @@ from cluster.features.backups.rules.lost_sources import (
     node_with_data,
     source_of,
 )
-from cluster.features.backups.rules.lost_volumes import check_lost
+from cluster.features.backups.rules.lost_volumes import CommonMoments, best_place, check_lost
 from cluster.features.backups.rules.own_backups import WantedBackup
 from cluster.features.backups.rules.restore_plan import RestorePlan, check_restorable, joined
 from cluster.features.backups.rules.snapshot_restores import node_for, snapshot_parts
@@ -34,18 +34,19 @@ class NamedVolumes(NamedTuple):
 
 
 def sort_out(
-    state: ClusterState, names: Sequence[str], wanted: WantedBackup, now: Timestamp
+    state: ClusterState, names: Sequence[str], wanted: WantedBackup
 ) -> NamedVolumes | None:
     """Sort the volumes of a command; None if `own_backups.plan_volumes` has to say why not."""
     named = NamedVolumes([], [])
     restored: set[str] = set()
+    known: CommonMoments = {}
     for name in names:
         check_free(state, name)
         if _is_back(state, name):
             named.not_lost.append(name)
         elif name in restored:
             continue
-        elif source := source_of(state, name, now, allows_damage=wanted.options.allows_damage):
+        elif source := source_of(state, name, known, allows_damage=wanted.options.allows_damage):
             if restored.isdisjoint(source.names):
                 named.sources.append(source)
             restored.update(source.names)
@@ -58,7 +59,7 @@ def sort_out(
 
 def offsite_names(state: ClusterState, named: NamedVolumes) -> list[Sequence[str]]:
     """Return the volumes that need a snapshot, in lists of those that need one of one moment."""
-    offsite = (source.names for source in named.sources if source.on_node is None)
+    offsite = (source.names for source in named.sources if not source.on_nodes)
     return [groups.essential_volumes(state, names) or names for names in offsite]
 
 
@@ -76,17 +77,16 @@ def plan_restore(
     """
     plans = []
     for source in named.sources:
-        if source.on_node is None:
+        if not source.on_nodes:
             continue
         lost = next(name for name in source.names if not node_with_data(state, name))
-        plans.append(own_backups.plan_lost(state, lost, source.on_node, wanted.options, now))
-    plans += (_plan_offsite(state, chosen, wanted) for chosen in snapshots)
+        chosen = best_place(state, lost, source.on_nodes)
+        plans.append(own_backups.plan_lost(state, lost, chosen, wanted.options, now))
+    plans += (_plan_offsite(state, together, wanted) for together in snapshots)
     plan = joined(plans)
-    with_newer = [source for source in named.sources if source.newer is not None]
-    notes = [*plan.notes]
-    notes += (as_sentence(offers.about_newer_source(state, source)) for source in with_newer)
+    notes = [*plan.notes, *map(as_sentence, offers.about_passed_over(state, named.sources))]
     notes += (f"Volume {name} is not lost, and stays as it is." for name in named.not_lost)
-    passed_over = [name for source in with_newer for name in source.names]
+    passed_over = [name for source in named.sources if source.newer for name in source.names]
     plan = plan._replace(notes=notes, passed_over=passed_over)
     return own_backups.with_rest(state, plan, now)
 

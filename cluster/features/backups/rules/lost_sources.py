@@ -7,15 +7,15 @@ A volume's *home* is the node with its data. The volume is *lost* if that node i
 or lacks it. *Members* are services or replicas that replicate each other (`locality.twins`).
 """
 
-from collections.abc import Collection, Iterator, Sequence
-from contextlib import suppress
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from functools import partial
 from typing import NamedTuple
 
-from cluster.errors import FailedPrecondition, NotFound
 from cluster.features.backups.rules import groups
 from cluster.features.backups.rules.lost_volumes import (
-    choose_backups,
+    CommonMoments,
     lost_with,
+    newest_sets,
     obstacle_on_keeper,
 )
 from cluster.features.backups.rules.obstacles import Stranded, stranded
@@ -36,13 +36,13 @@ class Source(NamedTuple):
     """The newest backups that can replace some lost volumes of one group.
 
     Attributes:
-        on_node: None if the backups are off-site.
+        on_nodes: the same backups on each node that has them; empty if they are off-site.
         newer: backups on another node that are passed over, as they cannot be restored now.
     """
 
     names: tuple[str, ...]
     taken_at: Timestamp
-    on_node: groups.BackupSet | None = None
+    on_nodes: Sequence[groups.BackupSet] = ()
     newer: groups.BackupSet | None = None
 
 
@@ -63,7 +63,7 @@ class Losses(NamedTuple):
 
 
 def losses_of(
-    state: ClusterState, services: Sequence[Service], now: Timestamp, without: Collection[str] = ()
+    state: ClusterState, services: Sequence[Service], without: Collection[str] = ()
 ) -> Losses:
     """Sort the lost storage of some services, except the groups of the volumes `without`."""
     storages = storage_map(state)
@@ -71,12 +71,13 @@ def losses_of(
     volumes = sorted(storage for storage in needed if storage.kind == "volume")
     seen = set(without)
     losses = Losses([], [], [], [])
+    known: CommonMoments = {}
     for volume in volumes:
         if volume.name in seen or not is_awaited(state, volume.name):
             continue
         group = storages.group_of(volume)
         if seen.isdisjoint(group.volumes):
-            _add_group(state, group, losses, now)
+            _add_group(state, group, losses, known)
         seen.update(group.volumes)
     # A group may have services of another stack, whose storage a deploy token must not learn of.
     return losses._replace(missing=[storage for storage in losses.missing if storage in needed])
@@ -104,18 +105,19 @@ def node_with_data(state: ClusterState, name: str) -> Node | None:
 
 
 def source_of(
-    state: ClusterState, name: str, now: Timestamp, *, allows_damage: bool = False
+    state: ClusterState, name: str, known: CommonMoments, *, allows_damage: bool = False
 ) -> Source | None:
     """Return the newest backups of a lost volume's group that can be restored now, if any."""
-    with suppress(FailedPrecondition, NotFound):
-        chosen = choose_backups(state, name, None, now, allows_damage=allows_damage)
-        return Source(chosen.names, chosen.taken_at, chosen)
+
+    def usable(sets: Iterable[groups.BackupSet]) -> list[groups.BackupSet]:
+        obstacle = partial(obstacle_on_keeper, state, allows_damage=allows_damage)
+        return [kept for kept in sets if not obstacle(kept)]
+
+    if newest := usable(newest_sets(state, name, known)):
+        return Source(newest[0].names, newest[0].taken_at, newest)
     names = lost_with(state, name)
     sets = groups.restorable_sets(state, names)
-    usable = (
-        kept for kept in sets if not obstacle_on_keeper(state, kept, allows_damage=allows_damage)
-    )
-    found = [Source(kept.names, kept.taken_at, kept) for kept in usable]
+    found = [Source(kept.names, kept.taken_at, [kept]) for kept in usable(sets)]
     if saved := _offsite_moments(state, names):
         found.append(Source(tuple(saved), min(saved.values())))
     if not found:
@@ -126,7 +128,9 @@ def source_of(
     return source._replace(newer=next(newer, None))
 
 
-def _add_group(state: ClusterState, group: StorageGroup, losses: Losses, now: Timestamp) -> None:
+def _add_group(
+    state: ClusterState, group: StorageGroup, losses: Losses, known: CommonMoments
+) -> None:
     lost = [name for name in group.volumes if is_awaited(state, name)]
     if _has_live_member(state, group, lost):
         losses.of_members.extend(lost)
@@ -134,11 +138,11 @@ def _add_group(state: ClusterState, group: StorageGroup, losses: Losses, now: Ti
     restored: list[str] = []
     dumps: list[str] = []
     for name in lost:
-        source = None if name in restored else source_of(state, name, now)
+        source = None if name in restored else source_of(state, name, known)
         if source is None or name not in source.names:
             continue
         restored += source.names
-        dumps += source.on_node.dumps if source.on_node is not None else ()
+        dumps += source.on_nodes[0].dumps if source.on_nodes else ()
         if any(node_with_data(state, volume) for volume in source.names):
             losses.beside_live.append(source)
         else:

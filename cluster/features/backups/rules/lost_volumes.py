@@ -18,7 +18,12 @@ from cluster.features.backups.rules.lease_limits import limits_of
 from cluster.features.backups.rules.memory import size_class
 from cluster.features.backups.rules.obstacles import shown_name, stranded
 from cluster.features.backups.rules.restore_plan import DAMAGE_HINT
-from cluster.features.backups.rules.stack_runs import common_moment, sets_at, were_together
+from cluster.features.backups.rules.stack_runs import (
+    common_moment,
+    moments_of,
+    sets_at,
+    were_together,
+)
 from cluster.features.volumes.rules import nodes_with_front, why_not_on
 from cluster.locality.homes import check_free, home_node, homes_of
 from cluster.locality.renewal import REBOOT_NS, has_only_caches, is_renewable
@@ -36,6 +41,9 @@ from stack.engine_api.wording import counted
 
 _UNITS_S: Final = {"day": 86400, "hour": 3600, "minute": 60}
 _FEWEST_UNITS: Final = 2  # an age is shown in the largest unit of which it has so many
+
+CommonMoments = dict[tuple[object, ...], Timestamp | None]
+"""What `newest_sets` has found in one state; without it, a stack would cost its size squared."""
 
 
 class TimedText(NamedTuple):
@@ -112,8 +120,7 @@ def choose_backups(
     elif node is not None:
         found = [kept for kept in (*current, *every) if kept.node.id == node.id][:1]
     else:
-        newest = [kept for kept in current if kept.taken_at == current[0].taken_at]
-        found = _of_common_run(state, name, names) or newest
+        found = newest_sets(state, name, {})
     for volume in names:
         check_free(state, volume)
     if usable := [
@@ -136,10 +143,26 @@ def choose_backups(
     )
 
 
+def newest_sets(state: ClusterState, name: str, known: CommonMoments) -> list[groups.BackupSet]:
+    """Return the backups that replace a lost volume and its group, a set for each of their nodes.
+
+    They are of the last run that has all of the stack's volumes from the lost node, if there is
+    one. The moment of that run is added to `known`.
+    """
+    names = lost_with(state, name)
+    moment = _common_moment(state, name, known)
+    if found := sets_at(state, names, moment) if moment else []:
+        return found
+    current = groups.restorable_sets(state, names)
+    return [kept for kept in current if kept.taken_at == current[0].taken_at]
+
+
 def best_place(
     state: ClusterState, name: str, usable: Sequence[groups.BackupSet]
 ) -> groups.BackupSet:
     """Choose among the nodes with a lost volume's backups, so that its stack stays together."""
+    if len(usable) == 1:
+        return usable[0]
     homes = homes_of(state)
     peers = were_together(state, name)
 
@@ -157,17 +180,21 @@ def best_place(
         is_unseen = kept.node.id not in nodes_with_front(state, of_stack)
         return kept.is_damaged, cannot_start, -joined, is_unseen, -size_class(kept.node)
 
-    return usable[0] if len(usable) == 1 else min(usable, key=rank)
+    return min(usable, key=rank)
 
 
-def _of_common_run(state: ClusterState, name: str, names: Sequence[str]) -> list[groups.BackupSet]:
-    """Return the backups of the last run that has all of the stack's volumes from a lost node."""
+def _common_moment(state: ClusterState, name: str, known: CommonMoments) -> Timestamp | None:
+    """Return the moment of the last run that has all of the stack's volumes from a lost node."""
     group = groups.group_of(state, name)
-    peers = were_together(state, name)
-    if group is None or not peers:
-        return []
-    moment = common_moment(state, [with_data(state, group), *peers])
-    return sets_at(state, names, moment) if moment else []
+    if group is None or not group.stack or name not in homes_of(state):
+        return None
+    own = with_data(state, group)
+    newest = max((at for volume in own.names for at in moments_of(state, volume)), default=0)
+    key = (group.stack, group.every_ns, group.backups, homes_of(state)[name].node_id, newest)
+    if key not in known:
+        peers = were_together(state, name)
+        known[key] = common_moment(state, [own, *peers]) if peers else None
+    return known[key]
 
 
 def is_restored_unasked(state: ClusterState, name: str) -> bool:

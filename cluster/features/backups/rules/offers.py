@@ -44,7 +44,7 @@ from stack.engine_api.task_errors import as_sentence
 
 def offer_for(state: ClusterState, service: Service, now: Timestamp) -> TimedText | None:
     """Return the offer for the owner of a service; None if it could only say to begin empty."""
-    losses = losses_of(state, _services_with(state, service), now)
+    losses = losses_of(state, services_with(state, service))
     has_backups = any(_unusable(state, storage) for storage in losses.missing)
     if not (losses.sources or losses.beside_live or losses.of_members or has_backups):
         return None
@@ -79,31 +79,36 @@ def about_rest(state: ClusterState, restored: Collection[str], now: Timestamp) -
     owners = {owner_name(service): service for services in users for service in services}
     sentences = []
     for owner, service in owners.items():
-        losses = losses_of(state, _services_with(state, service), now, restored)
+        losses = losses_of(state, services_with(state, service), restored)
         if text := _text_of(state, losses, now):
             sentences.append(f"More data of {owner} is lost. {as_sentence(text)}")
     return sentences
 
 
-def about_newer_source(state: ClusterState, source: Source) -> str:
-    """Say why a source is not the newest backup of its volumes; "" if it is."""
-    newer = source.newer
-    if newer is None:
-        return ""
-    return (
-        f"a newer backup of {', '.join(newer.names)}, of {exact_time(newer.taken_at)}, is on"
-        f" {newer.node.shown_name}, {obstacle_on_keeper(state, newer)}"
-    )
+def about_passed_over(state: ClusterState, sources: Sequence[Source]) -> list[str]:
+    """Name the backups that are newer than some sources, in a clause for each node and moment."""
+    names: dict[str, list[str]] = {}
+    for newer in (source.newer for source in sources if source.newer is not None):
+        where = f"{newer.node.shown_name}, {obstacle_on_keeper(state, newer)}"
+        names.setdefault(f"of {exact_time(newer.taken_at)}, is on {where}", []).extend(newer.names)
+    return [f"a newer backup of {', '.join(own)}, {facts}" for facts, own in names.items()]
 
 
-def _services_with(state: ClusterState, service: Service) -> Sequence[Service]:
+def restore_command(sources: Sequence[Source]) -> str:
+    """Return the command that restores the volumes of some sources."""
+    names = sorted({name for source in sources for name in source.names})
+    return f"{RESTORE_COMMAND}{' '.join(names)}".removeprefix("`")
+
+
+def services_with(state: ClusterState, service: Service) -> Sequence[Service]:
+    """Return all services of a service's owner."""
     stack = stack_of(service.spec.labels)
     return list(state.services.find("stack", stack)) if stack else [service]
 
 
 def _text_of(state: ClusterState, losses: Losses, now: Timestamp) -> str:
     """Join the clauses of an offer. The first has the command, and is all that an alert quotes."""
-    rest = [about_newer_source(state, source) for source in losses.sources if source.newer]
+    rest = about_passed_over(state, losses.sources)
     rest += (_about_beside_live(state, source, now) for source in losses.beside_live)
     rest += (_about_member(name) for name in losses.of_members)
     rest += (_about_missing(state, storage) for storage in losses.missing)
@@ -118,8 +123,7 @@ def _text_of(state: ClusterState, losses: Losses, now: Timestamp) -> str:
 
 
 def _about_command(state: ClusterState, sources: Sequence[Source], now: Timestamp) -> str:
-    names = sorted({name for source in sources for name in source.names})
-    on_nodes = [source.on_node for source in sources if source.on_node is not None]
+    on_nodes = [source.on_nodes[0] for source in sources if source.on_nodes]
     places = []
     if on_nodes:
         places.append(f"on {', '.join(sorted({kept.node.shown_name for kept in on_nodes}))}")
@@ -136,7 +140,7 @@ def _about_command(state: ClusterState, sources: Sequence[Source], now: Timestam
         age = f"up to {age}"
     return (
         f"the newest {which} is {age} old, {' and '.join(places)}, and lacks the writes since"
-        f" {exact_time(oldest)}: {RESTORE_COMMAND}{' '.join(names)}` restores it"
+        f" {exact_time(oldest)}: `{restore_command(sources)}` restores it"
     )
 
 
@@ -185,7 +189,7 @@ def _failovers(state: ClusterState, sources: Sequence[Source]) -> tuple[dict[str
     limits_s = {}
     troubles = []
     for source in sources:
-        if source.on_node is None or source.newer is not None:
+        if not source.on_nodes or source.newer is not None:
             continue  # a failover takes only the newest backup on a node
         for name in source.names:
             node = home_node(state, name)

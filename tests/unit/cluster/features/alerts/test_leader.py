@@ -2,12 +2,13 @@
 
 import asyncio
 
+import pytest
 from msgspec.structs import replace
 
 from cluster.features.doctor.findings.cluster import findings
 from cluster.features.doctor.leader.queries import ASK_EVERY_S
 from cluster.model.cluster import AlertReceiver
-from cluster.model.messages.diagnosis import finding
+from cluster.model.messages.diagnosis import LOST_DATA, finding
 from cluster.model.services.service import UpdateStatus
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.volumes.volume import VolumeHold, VolumeHome
@@ -36,6 +37,31 @@ async def test_a_lost_node_and_what_follows_is_one_message_and_its_return_anothe
         world.further = []
         world.store.put(make_task("t", WEB, node="h1"))
         assert await world.within(2000) == [([], both)]
+
+
+@pytest.mark.parametrize("volumes", [20, 200])
+@in_virtual_time
+async def test_the_command_for_lost_data_is_whole_comes_early_and_is_sent_once(world, volumes):
+    command = f"`stack backup restore {' '.join(f'shop_volume{n}' for n in range(volumes))}`"
+
+    def report(age: int) -> None:
+        remedy = f"the backup is {age} minutes old: {command} restores it; an error: hunter2"
+        text = "stack shop waits for lost data: it was on h1"
+        world.further = [finding("error", "services", None, text, remedy, f"{LOST_DATA}stack shop")]
+
+    async with world.term():
+        world.store.put(make_node("h1", state="down"))
+        fail_services(world, "a", map(str, range(12)))
+        for age in range(30):
+            report(age)
+            await asyncio.sleep(60)
+        [sent] = world.sent
+        assert sent["text"].splitlines()[2].endswith(f": {command} restores it")
+        assert len(sent["content"]) <= 2000
+        assert sent["content"].count("`stack backup") == sent["content"].count(command)
+        assert (command in sent["content"]) == (volumes == 20)
+        world.further = []
+        assert await world.within(100) == [([], ["stack shop waits for lost data"])]
 
 
 @in_virtual_time

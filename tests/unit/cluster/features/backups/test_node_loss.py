@@ -172,7 +172,7 @@ def test_a_failover_is_promised_only_if_it_would_happen() -> None:
     assert outcomes(site) == {"shop_db": "stops", "shop_data": "restore by hand"}
     assert "no automatic failover, as b has the backup, but" in forecast(site)["shop_data"].text
 
-    site = site_of(service("db", LEASED, volume("media")))
+    site = site_of(service("db", LEASED, volume("media", is_off=True)))
     assert outcomes(site) == {
         "shop_db": "stops",
         "shop_data": "restore by hand",
@@ -212,7 +212,7 @@ def test_backups_on_the_same_node_do_not_count_and_off_site_ones_do() -> None:
     site.back_up()
     site.change("a", backups=site.node("b").backups)
     site.change("b", backups=older)
-    assert forecast(site)["shop_data"].command == "stack backup restore shop_data --from-node b"
+    assert forecast(site)["shop_data"].backup_at == older[0].taken_at
     site.change("b", backups=())
     assert forecast(site)["shop_data"].text == "Its only backups are on the same node."
     saved = {"shop_data": Saved(at=site.clock.now())}
@@ -223,11 +223,11 @@ def test_backups_on_the_same_node_do_not_count_and_off_site_ones_do() -> None:
     )
     found = forecast(site)["shop_data"]
     assert (found.outcome, found.backup_at) == ("off-site only", site.clock.now())
-    assert found.command == "stack backup restore --offsite shop_data --node NODE"
+    assert found.command == "stack backup restore shop_data"
 
 
 async def test_files_of_the_project_are_made_anew_until_a_container_writes_to_them() -> None:
-    site = site_of(service("web", volume("conf"), paths=["conf"], image=PINNED))
+    site = site_of(service("web", volume("conf", is_off=True), paths=["conf"], image=PINNED))
     await site.report(NodeVolume(name="shop_conf", content="given"))
     assert outcomes(site) == {"shop_web": "moves", "./conf": "made anew"}
     await site.report(NodeVolume(name="shop_conf", content="written"))
