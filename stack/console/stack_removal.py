@@ -90,7 +90,7 @@ def _way_back(stack: str, *, keeps_data: bool) -> str:
         return f"To restore it within a day, with its secrets: stack rollback {stack}"
     return (
         f"Within a day, 'stack rollback {stack}' restores the services and secrets, but not the"
-        " data of the volumes. 'stack backup ls' shows whether these have backups."
+        " data of the volumes. Their default backups go too; 'stack backup ls' shows any others."
     )
 
 

@@ -9,6 +9,7 @@ from typing import Any
 
 from cluster.api.convert.objects import rfc3339
 from cluster.features.backups.rules.anonymous import anonymous_with
+from cluster.features.backups.rules.discards import is_spare
 from cluster.features.backups.rules.expiry import expiry_of
 from cluster.features.backups.rules.groups import desired_backups, group_of, left_backups
 from cluster.features.backups.rules.health import Health, healths, is_untested, offsite_statuses
@@ -28,6 +29,7 @@ from cluster.model.services.cron import time_text
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volumes.offsite import Saved
 from cluster.model.volumes.volume import VolumeBackup
+from cluster.store.discarded_backups import is_discarded
 from cluster.store.state import ClusterState
 from stack.engine_api import kept_reasons
 
@@ -53,6 +55,9 @@ def backups_json(state: ClusterState, now: Timestamp) -> list[dict[str, Any]]:
     _add_obstacles(state, items)
     _add_kept(state, reasons, items)
     for status in offsite_statuses(state, now):
+        group = group_of(state, status.name)
+        if group is not None and group.members[status.name].is_default and not group.backups:
+            items[status.name]["IsDefault"] = True
         items[status.name or "(cluster)"]["Elsewhere"] = {
             "TakenAt": rfc3339(status.saved.at) if status.saved.at else "",
             "Size": status.saved.size_bytes or None,
@@ -88,6 +93,8 @@ def _health_json(
         "Trouble": trouble,
         "Error": error,
     }
+    if health.group.is_default:
+        shown["IsDefault"] = True
     if is_untested(state, health):
         shown["IsVerified"] = False
     if health.own_sets and not health.sets and not health.group.members[health.name].policy.offsite:
@@ -115,6 +122,7 @@ def _add_kept(state: ClusterState, reasons: _Reasons, items: _Items) -> None:
     """Add each backup on each node to ``Kept`` or ``Older`` of its volume, the newest first."""
     stale = {(node.id, backup.volume, backup.id) for node, backup in left_backups(state)}
     every = [(node, backup) for node in state.nodes for backup in node.backups]
+    every = [kept for kept in every if not _is_about_to_go(state, kept[1])]
     every.sort(key=lambda kept: (-kept[1].taken_at, kept[0].shown_name))
     begun = set()  # the series of which the newest backup has been listed
     for node, backup in every:
@@ -144,12 +152,18 @@ def _add_kept(state: ClusterState, reasons: _Reasons, items: _Items) -> None:
         }
         if pins:
             shown["KeptUntil"] = rfc3339(max(pin.until for pin in pins))
+        if is_spare(state, backup):
+            shown["IsSpare"] = True
         if backup.lacks_keys or (not is_stale and _lacks_anonymous(state, node, backup)):
             shown["IsComplete"] = False
         home = homes_of(state).get(backup.volume)
         if home is not None and home.node_id == node.id:
             shown["IsOnOwnNode"] = True
         items[backup.volume].setdefault("Older" if is_older else "Kept", []).append(shown)
+
+
+def _is_about_to_go(state: ClusterState, backup: VolumeBackup) -> bool:
+    return is_discarded(state, backup) and not pins_of_backup(state, backup)
 
 
 def _lacks_anonymous(state: ClusterState, node: Node, backup: VolumeBackup) -> bool:

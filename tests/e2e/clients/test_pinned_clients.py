@@ -11,7 +11,6 @@ services:
   web: {x-stack: {http: "pinned.example.com:80"}}
 """
 CAREFUL = "--atomic --strict --protect-data"
-NO_BACKUPS = "--accept pinned_data"
 NO_DOMAIN = "--accept pinned.example.com"
 
 
@@ -34,7 +33,7 @@ def test_the_last_releases_client_keeps_backups_and_domains_unless_told(cluster:
         with cluster.unchanged("pinned_web", "pinned_db"):
             deploy(CAREFUL)
             said = deploy("-c compose.yaml", code=1)
-            assert NO_BACKUPS in said
+            assert "--accept pinned_data" not in said, "the default backups would take over"
             assert NO_DOMAIN in said
 
         project.write({"compose.stackyard.yaml": OVERRIDE.replace("backups: 1", "backups: 0")})
@@ -50,9 +49,9 @@ def test_the_mount_of_a_path_can_end_its_backups(cluster: Cluster) -> None:
         project = Checkout(machine, "paths")
         deploy = f"stack deploy {AT_ONCE}"
         project.write({"rows/first": "1"})
-        describe(backups=1)
+        describe(backups=2)
         project.type(deploy)
         describe()
-        assert "write `backups: 0`" in project.type(deploy, code=1)
+        assert "write `backups: 1`" in project.type(deploy, code=1)
         describe(backups=0)
         project.type(deploy)

@@ -23,7 +23,7 @@ from cluster.model.volumes.backup_pin import BackupPin
 from cluster.model.volumes.discarded_data import DiscardedData
 from cluster.model.volumes.mount_policy import policy_of
 from cluster.model.volumes.volume import VolumeBackup, VolumeHome
-from cluster.store.backup_pins import data_rollback_of, pins_in
+from cluster.store.backup_pins import data_rollback_of, pinned_backups, pins_in
 from cluster.store.discarded_backups import is_discarded
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
@@ -40,9 +40,7 @@ def note_removal(tx: Transaction, name: str, home: VolumeHome) -> None:
     assert tx.state.cluster is not None
     record = DiscardedData(volume=name, generations=generations, at=tx.now)
     tx.update(replace(tx.state.cluster, discarded_data=(*tx.state.cluster.discarded_data, record)))
-    # A stack that is still deployed can roll back to this data, as after `stack up -V`.
-    pins = (pin for pin in _release_pins(tx.state, name) if not has_services(tx.state, pin.stack))
-    _unpin(tx, name, list(pins))
+    _unpin_for_removed_stacks(tx)
     _forget_snapshots(tx, name)
 
 
@@ -112,6 +110,19 @@ def _generations_of(home: VolumeHome) -> tuple[int, ...]:
     given_up = (one.generation for one in home.replaced if one.given_up_to > one.kept_to)
     origin = home.origin.generation if home.origin is not None else 0
     return tuple(sorted({home.generation, origin, *given_up} - {0}))
+
+
+def _unpin_for_removed_stacks(tx: Transaction) -> None:
+    """Free discarded backups; only a deployed stack may roll back to them, as after ``up -V``."""
+
+    def is_useless(pin: BackupPin, name: str) -> bool:
+        backups = (backup for _, backup in pinned_backups(tx.state, pin, name))
+        is_of_discarded = all(is_discarded(tx.state, backup) for backup in backups)
+        return is_of_discarded and not has_services(tx.state, pin.stack)
+
+    assert tx.state.cluster is not None
+    for name in sorted({record.volume for record in tx.state.cluster.discarded_data}):
+        _unpin(tx, name, [pin for pin in _release_pins(tx.state, name) if is_useless(pin, name)])
 
 
 def _release_pins(state: ClusterState, name: str) -> list[BackupPin]:

@@ -15,7 +15,7 @@ from cluster.features.backups.rules.shrinking import shrink_warning
 from cluster.features.backups.stale_findings import stale_findings
 from cluster.locality.homes import forget_home, hold_volume, homes_of, set_home
 from cluster.model.ids import NodeId
-from cluster.model.volumes.volume import VolumeHold
+from cluster.model.volumes.volume import VolumeHold, VolumeHome
 from cluster.runtime.clock import SystemClock
 from cluster.store.backup_pins import pins_in
 from cluster.store.transaction import Transaction
@@ -114,6 +114,11 @@ async def test_a_deployed_stack_can_roll_back_to_a_volume_that_it_has_renewed(
     await remove_volume(site)
     assert await backups_after_tidying(site) == 1
     assert site.pinned == ["data"]
+
+    await site.remove_stack()
+    other = VolumeHome(node_id=A, node_name="a", has_default_backups=True)
+    await site.lab.store.update(lambda tx: discards.note_removal(tx, "other", other))
+    assert await backups_after_tidying(site) == 0
 
 
 async def test_backups_0_removes_default_backups_unless_they_are_all_that_is_left(
