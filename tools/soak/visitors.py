@@ -2,7 +2,7 @@
 
 A site with PostgreSQL goes through each event under Compose and on three nodes. The cluster may
 fail no more requests and lose no write, and its reports must be true. The events that strike a
-whole server follow, one at a time, and patching comes last. Needs root.
+whole server follow, one at a time, then the default backups, and patching comes last. Needs root.
 """
 
 import argparse
@@ -11,6 +11,7 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
+from tools.lab.cluster import HOSTS
 from tools.lab.ending import until_signal
 from tools.lab.evidence import save_evidence
 from tools.lab.host import ROOT
@@ -18,18 +19,20 @@ from tools.lab.lab import Lab
 from tools.visitors import patching, table
 from tools.visitors.booting_servers import booted
 from tools.visitors.comparison import Case, compare
-from tools.visitors.events import EVENTS, name_of
+from tools.visitors.events import EVENTS, WITH_OWN_DISKS, name_of
 from tools.visitors.project import FORMS
 from tools.visitors.server_cases import ServerCase, compare_in_turn
 from tools.visitors.server_events import SERVER_EVENTS
 from tools.visitors.servers import COMPOSE_HOST, Servers, serving, start_hosts
+from tools.workloads.default_backups import DISK_BYTES
 
 JOBS = 6
 """So many cases at a time leave two cores mostly idle."""
 _BOOTING_ENGINE = "20.10"
 _EVENTS = {name_of(event): event for event in EVENTS}
 _SERVER_EVENTS = {event.name: event for event in SERVER_EVENTS}
-_NAMES = (*_EVENTS, *_SERVER_EVENTS, patching.NAME)
+_DEFAULT_BACKUPS = name_of(WITH_OWN_DISKS)
+_NAMES = (*_EVENTS, *_SERVER_EVENTS, _DEFAULT_BACKUPS, patching.NAME)
 
 
 def soak(cases: Sequence[Case], servers: Servers, jobs: int) -> list[str]:
@@ -60,6 +63,23 @@ def soak_servers(cases: Sequence[ServerCase], servers: Servers) -> list[str]:
         violations += [f"{comparison.name}: {text}" for text in comparison.violations()]
     print(f"\n{table.SERVER_LEGEND}\n")
     return violations
+
+
+def soak_default_backups(options: argparse.Namespace, directory: Path) -> list[str]:
+    """Print the table of the plain file on disks that fill, and return the rules that it broke."""
+    directory.mkdir()
+    with Lab("visitors", subnet="10.110.0.0/24", engine=options.engine) as lab:
+        lab.down()  # what a run that was killed has left
+        lab.checkout = options.checkout.resolve()
+        for host in HOSTS:
+            lab.give_disk(host, DISK_BYTES)
+            lab.give_clock(host)
+        try:
+            start_hosts(lab)
+            with serving(lab, COMPOSE_HOST, directory) as servers:
+                return soak([Case(WITH_OWN_DISKS, "plain")], servers, jobs=1)
+        finally:
+            save_evidence(lab, directory)
 
 
 def soak_patching(forms: Sequence[str], options: argparse.Namespace, directory: Path) -> list[str]:
@@ -109,6 +129,8 @@ def main() -> int:
                         violations += soak_servers(server_cases, servers)
             finally:
                 save_evidence(lab, directory)
+    if _DEFAULT_BACKUPS in names and "plain" in forms:
+        violations += soak_default_backups(options, directory / _DEFAULT_BACKUPS)
     if patching.NAME in names:
         violations += soak_patching(forms, options, directory / patching.NAME)
     for violation in violations:
@@ -122,6 +144,7 @@ def main() -> int:
 def _options() -> argparse.Namespace:
     listed = "".join(f"\n  {name:<26}{event.__doc__}" for name, event in _EVENTS.items())
     listed += "".join(f"\n  {event.name:<26}{event.summary}" for event in SERVER_EVENTS)
+    listed += f"\n  {_DEFAULT_BACKUPS:<26}{WITH_OWN_DISKS.__doc__}"
     listed += f"\n  {patching.NAME:<26}{patching.SUMMARY}"
     parser = argparse.ArgumentParser(
         "scripts/soak visitors",
@@ -148,6 +171,8 @@ def _options() -> argparse.Namespace:
         if name not in _NAMES:
             parser.error(f"{name} is no event; choose from {', '.join(_NAMES)}")
         if name in _SERVER_EVENTS and not _SERVER_EVENTS[name].forms_to_run(options.form):
+            parser.error(f"--form: {name} does not run in the form {options.form}")
+        if name == _DEFAULT_BACKUPS and options.form == "guide":
             parser.error(f"--form: {name} does not run in the form {options.form}")
     if options.servers:
         options.events += _SERVER_EVENTS

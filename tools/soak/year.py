@@ -1,12 +1,14 @@
 """A pipeline deploys for a year to three small servers, and no administrator helps.
 
 The pipeline is a fourth host with a remote token. It builds a new image for each release, which runs
-on all nodes and as a cron job, beside PostgreSQL with backups. Every few releases, the clocks of the
-daemons and of the pipeline jump forward. The end-to-end tests run this with fewer releases.
+on all nodes and as a cron job, beside PostgreSQL and its client. Every few releases, the clocks of the
+daemons and of the pipeline jump forward. The file says nothing about backups, so the default makes
+them, and in the end the disks fill. The end-to-end tests run a file with a policy and fewer releases.
 """
 
 import argparse
 import contextlib
+import functools
 import json
 import os
 import shutil
@@ -14,22 +16,23 @@ import statistics
 import sys
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
+from itertools import count
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from cluster.model.units import SECOND_NS
 from cluster.runtime.clock import SystemClock
 from tools.lab.clock import clock_variables
-from tools.lab.cluster import HOSTS, MANAGER, Cluster, lean, wait_for
+from tools.lab.cluster import HOSTS, MANAGER, Cluster, Container, lean, wait_for
 from tools.lab.ending import until_signal
 from tools.lab.host import ROOT, running
 from tools.lab.lab import Lab
 from tools.soak.recovery import newest_backups
 from tools.support.small_image import SMALL, import_small
+from tools.workloads.default_backups import DISK_BYTES, MIB, SPARE_BYTES, DefaultBackups
 from tools.workloads.real_databases import PGDATA, PSQL, TABLE, postgres
 from tools.workloads.registry import USER, Registry
 
-MIB = 1 << 20
 DAY_S = 24 * 3600
 YEAR_S = 366 * DAY_S
 JUMPS = 30
@@ -39,7 +42,6 @@ COMPARED_SAMPLES = 3
 PIPELINE = 4
 """The host that builds and deploys; it is no node."""
 
-DISK_BYTES = 3000 * MIB
 RESERVE_BYTES = DISK_BYTES // 20
 IMAGES_PER_DISK = 40
 COPIES_PER_IMAGE = 2
@@ -48,6 +50,17 @@ COPIES_PER_IMAGE = 2
 FILES_PER_IMAGE = 50
 KEPT_IMAGES = 12
 """The most releases that a node needs: those of the kept revisions, and the one being deployed."""
+
+FIRST_BACKUP_S = 60
+DATABASE_BYTES = 400 * MIB
+"""Room for the database's mirror, its backups and their restore test."""
+
+_VISIT = PSQL.replace("127.0.0.1", "db") + " -c 'insert into visits default values'"
+_VISITOR = (
+    f"until {_VISIT}; do sleep 1; done; : >/tmp/failures;"
+    f" while sleep 0.5; do PGCONNECT_TIMEOUT=10 {_VISIT} 2>>/tmp/failures; done"
+)
+"""Writes a row twice a second, each time over a new connection."""
 
 
 class Usage(NamedTuple):
@@ -63,16 +76,27 @@ class Year:
     """The releases of one year; a broken promise is an `AssertionError`."""
 
     def __init__(
-        self, cluster: Cluster, image_bytes: int, say: Callable[[str], None] = print
+        self,
+        cluster: Cluster,
+        image_bytes: int,
+        say: Callable[[str], None] = print,
+        *,
+        is_plain: bool = False,
     ) -> None:
-        """Take the hosts of `small_servers`; each release adds a layer of `image_bytes`."""
+        """Take the hosts of `small_servers`; each release adds a layer of `image_bytes`.
+
+        A file that `is_plain` has the default backups, and a client of its database.
+        """
+        self._is_plain = is_plain
         self._cluster = cluster
         self._lab = cluster.lab
         self._image_bytes = image_bytes
         self._say = say
         self._project = self._lab.host(PIPELINE).directory / "shop"
         self._token = ""
+        self._visitors: list[Container] = []
         self._offset_s = 0.0
+        self._backups = DefaultBackups(self._lab, "shop_data", self._jump, self._diagnose, say)
 
     def run(self, releases: int, jumps: int) -> list[dict[int, Usage]]:
         """Deploy the releases, and return the usage of the nodes after each jump of the clocks."""
@@ -90,6 +114,10 @@ class Year:
             self._say(f"release {number}, day {self._offset_s / DAY_S:.0f}: {shown}")
         assert int(self._sql("select count(*) from items")) == len(usages)
         self._check_end(releases, by_hand)
+        if self._is_plain:
+            numbers = count(releases + 1)
+            self._backups.fill_disks(lambda: self._deploy(next(numbers)))
+            self._check_visits()
         return usages
 
     def _set_up(self) -> str:
@@ -104,13 +132,19 @@ class Year:
         (self._project / "files").mkdir(parents=True)
         (self._project / "Dockerfile").write_text(f"FROM {SMALL}\nCOPY files /files\n")
         file = self._project / "compose.yaml"
-        file.write_text(json.dumps(_compose_file()))
+        file.write_text(json.dumps(_compose_file(is_plain=self._is_plain)))
         options = ("--stack", "shop", "--remote", "-c", str(file))
         self._token = cluster.stack("token", "create", "ci", *options).stdout.split()[0]
         self._deploy(0)
         self._sql(TABLE)
-        cluster.stack("backup", "run", "shop_data")
         room_bytes = IMAGES_PER_DISK * COPIES_PER_IMAGE * self._image_bytes
+        if self._is_plain:
+            self._sql("create table visits (id serial)")
+            self._visitors = cluster.wait_running("shop_visitor", 1)
+            self._backups.expect_first(FIRST_BACKUP_S)
+            room_bytes += SPARE_BYTES + DATABASE_BYTES
+        else:
+            cluster.stack("backup", "run", "shop_data")
         for host in HOSTS:
             self._lab.fill_disk(host, RESERVE_BYTES + room_bytes)
         return by_hand
@@ -161,12 +195,27 @@ class Year:
 
     def _pass_time(self, seconds: float) -> None:
         """Let the clocks jump, and wait for the backup and the cleanups that are due then."""
-        self._offset_s += seconds
-        for host in (*HOSTS, PIPELINE):
-            self._lab.set_clock(host, self._offset_s)
+        self._jump(seconds)
         since_s = SystemClock().now() / SECOND_NS + self._offset_s - seconds / 2
         wait_for("a backup", lambda: newest_backups(self._cluster).get("shop_data", 0) > since_s)
         wait_for("cleanups", lambda: max(map(self._releases_on, HOSTS)) <= KEPT_IMAGES, pause_s=1)
+
+    def _jump(self, seconds: float) -> float:
+        """Let the clocks jump, and return how far they are ahead."""
+        self._offset_s += seconds
+        for host in (*HOSTS, PIPELINE):
+            self._lab.set_clock(host, self._offset_s)
+        return self._offset_s
+
+    def _diagnose(self) -> str:
+        return self._cluster.stack("cluster", "doctor", check=False).stdout
+
+    def _check_visits(self) -> None:
+        """Check that the database has answered each request of the year."""
+        (visitor,) = self._visitors  # it cannot be entered if it was replaced
+        failures = self._cluster.enter(visitor, "cat", "/tmp/failures").stdout
+        assert not failures, failures
+        self._say(f"{int(self._sql('select count(*) from visits'))} requests, and none failed")
 
     def _releases_on(self, host: int) -> int:
         images = self._lab.engine(host, "GET", "/images/json")
@@ -222,21 +271,25 @@ def _average(sample: dict[int, Usage], name: str) -> float:
     return statistics.fmean(getattr(usage, name) for usage in sample.values())
 
 
-def _compose_file() -> dict[str, Any]:
+def _compose_file(*, is_plain: bool) -> dict[str, Any]:
     updates = {"parallelism": 0, "monitor": "100ms"}
     built = {"image": "shop-web", "build": ".", "network_mode": "none"}
     report = {
         "command": ["sh", "-c", "echo report of release $$(cat /files/release)"],
         "x-stack": {"schedule": "0 * * * *"},  # a run is made up for only within an hour
     }
-    return {
-        "services": {
-            "web": {**lean(mode="global", update_config=updates), **built},
-            "report": {**built, **report},
-            "db": {**postgres(f"data:{PGDATA}"), "pull_policy": "never"},
-        },
-        "volumes": {"data": {"x-stack": {"backups": 1}}},
+    database = {**postgres(f"data:{PGDATA}"), "pull_policy": "never"}
+    services = {
+        "web": {**lean(mode="global", update_config=updates), **built},
+        "report": {**built, **report},
+        "db": database,
     }
+    if not is_plain:
+        return {"services": services, "volumes": {"data": {"x-stack": {"backups": 1}}}}
+    del database["network_mode"]
+    visitor = {"image": database["image"], "entrypoint": ["sh", "-c", _VISITOR], "init": True}
+    services["visitor"] = {**visitor, "pull_policy": "never"}
+    return {"services": services, "volumes": {"data": {}}}
 
 
 @contextlib.contextmanager
@@ -263,15 +316,23 @@ def small_servers(name: str, subnet: str) -> Iterator[Cluster]:
 def main() -> int:
     """Run the soak test; the logs of the daemons are kept in `.lab/results/`."""
     parser = argparse.ArgumentParser(prog="scripts/soak year", description=__doc__)
-    parser.add_argument("--releases", type=int, default=300)
+    parser.add_argument(
+        "--releases", type=int, default=300, help=f"from {2 * JUMPS} on, usage must stay level"
+    )
     parser.add_argument("--megabytes", type=int, default=4, help="that each release adds")
+    parser.add_argument(
+        "--policy", action="store_true", help="the file has `backups: 1`, on nearly full disks"
+    )
     options = parser.parse_args()
-    if options.releases < 2 * JUMPS:
-        parser.error(f"--releases {options.releases}: a comparison needs at least {2 * JUMPS}")
+    if options.releases < 2:
+        parser.error(f"--releases: {options.releases} is below the minimum of 2")
     print(f"Each node shows {'/'.join(Usage._fields)}.")
     with small_servers("year", "10.84.13.0/24") as cluster:
-        year = Year(cluster, options.megabytes * MIB, lambda text: print(text, flush=True))
-        year.check_level(year.run(options.releases, JUMPS))
+        say = functools.partial(print, flush=True)
+        year = Year(cluster, options.megabytes * MIB, say, is_plain=not options.policy)
+        usages = year.run(options.releases, min(JUMPS, options.releases // 2))
+        if options.releases >= 2 * JUMPS:
+            year.check_level(usages)
     print(
         "No deployment failed, the rollback works, and the image that was pulled by hand is there."
     )

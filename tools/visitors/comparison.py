@@ -65,7 +65,7 @@ class Comparison:
                 site.record.orders = site.traffic.orders()
         except threading.BrokenBarrierError:
             self.errors.append(f"{site.side.name} was broken off")
-        except (LabError, subprocess.TimeoutExpired) as error:
+        except (LabError, AssertionError, subprocess.TimeoutExpired) as error:
             self.errors.append(str(error))
             self.break_off()
         except BaseException:

@@ -10,13 +10,17 @@ from collections.abc import Callable
 from tools.lab.host import LabError
 from tools.visitors.project import CAPACITY_PER_S, Release
 from tools.visitors.records import Span
+from tools.visitors.sides import ClusterSide
 from tools.visitors.site import FIRST_RELEASE, Site
 from tools.visitors.traffic import USUAL_RATE_PER_S
+from tools.workloads.default_backups import DefaultBackups
 
 Event = Callable[[Site], None]
 
 PEAK_SHARE = 4 / 3
 BACKUPS = 50
+DEFAULT_BACKUPS = 10
+FIRST_BACKUP_S = 60
 CHECK_RETRIES = 3
 CHECK_INTERVAL_S = 30
 """These two are Docker's defaults."""
@@ -135,11 +139,31 @@ def break_at_backup(site: Site) -> None:
         site.signal(replica, "KILL")
 
 
+def default_backups(site: Site) -> None:
+    """A file without a block for backups gets ten, and then the disks of all nodes fill."""
+    site.record.is_lossless = True
+    site.launch(Release(has_uploads=True))
+    side = site.side
+    if isinstance(side, ClusterSide):
+        backups = DefaultBackups(
+            side.servers.lab, f"{side.name}_data", side.pass_time, side.diagnose
+        )
+        backups.expect_first(FIRST_BACKUP_S)
+        for _ in range(DEFAULT_BACKUPS):
+            with site.lasting(site.times.backup_s):
+                backups.expect_next()
+        backups.fill_disks(lambda: site.wait(site.times.steady_s))
+    site.meet()
+
+
 def name_of(event: Event) -> str:
     return event.__name__.replace("_", "-")
 
 
 BEHIND_TRAEFIK = (traefik_backups,)
+WITH_OWN_DISKS = default_backups
+"""It runs alone and only in the plain form, on hosts with disks and clocks of their own."""
+
 EVENTS = (
     backups,
     traefik_backups,

@@ -125,6 +125,7 @@ class ClusterSide(Side):
         super().__init__(servers, name, HOSTS, HTTPS_PORT)
         self.has_balancer = has_balancer
         self.command_host = MANAGER
+        self._lead_s = 0.0
 
     def deploy(self, timeout_s: int) -> Done:
         options = ("--atomic", "--strict", "--timeout", str(timeout_s))
@@ -142,6 +143,16 @@ class ClusterSide(Side):
         used = {container.host for container in self.containers("web")}
         target = min(set(self.hosts) - used)
         output_of(self.command("volume", "move", f"{self.name}_uploads", f"h{target}"))
+
+    def pass_time(self, seconds: float) -> float:
+        """Let the clocks of the nodes jump, and return how far they are ahead."""
+        self._lead_s += seconds
+        for host in self.hosts:
+            self.servers.lab.set_clock(host, self._lead_s)
+        return self._lead_s
+
+    def diagnose(self) -> str:
+        return self.command("cluster", "doctor").stdout
 
     def _run(self, *arguments: str) -> Done:
         return self.servers.stack(*arguments, host=self.command_host, directory=self.directory)
