@@ -66,7 +66,8 @@ class Losses:
                     self._cluster.seen[f"volumes left {reason}"] += 1
 
     def is_cache(self, name: str) -> bool:
-        return self._has_bare_cache and name.startswith(f"{STACK}_{CACHE}.")
+        of_cache = (f"{STACK}_{CACHE}.", f"{STACK}_{CACHE}2.")  # a rename leaves it a cache
+        return self._has_bare_cache and name.startswith(of_cache)
 
     def is_known_as_data(self, name: str, host: Host) -> bool:
         """Whether a report has told the managers of the data in a volume."""
