@@ -4,8 +4,8 @@ from collections.abc import Iterator, Mapping
 
 import pytest
 
-from tools.lab.cluster import WORKERS, Cluster, wait_for
-from tools.workloads.checkouts import Checkout, Json, on
+from tools.lab.cluster import Cluster, wait_for
+from tools.workloads.checkouts import Checkout, Json
 from tools.workloads.deploying_machines import manager
 from tools.workloads.real_databases import PASSWORD, add_keys, keys, redis
 
@@ -28,7 +28,7 @@ def deploy(project: Checkout, services: Mapping[str, Json]) -> None:
     for name, changes in services.items():
         changes.setdefault("command", "redis-server")
         changes["volumes"] = [f"{name}:/data", *changes.get("volumes", ())]
-    usual = redis(placement=on(WORKERS[0]))
+    usual = redis()
     described = {name: usual | changes for name, changes in services.items()}
     project.describe(described, volumes={name: {} for name in services})
     project.deploy()
@@ -66,9 +66,10 @@ def test_redis_comes_back_with_the_keys_that_it_had_at_the_backup(project: Check
     assert has_saved(project, "guarded")
     assert " ok" in state_of(project, "cache")
     assert ask(project, "cache", "config get '*' | sort") == settings
-    assert "volume keys_off has incomplete backups" in said
+    assert 'it has `save ""`' in said
     assert "incomplete" in state_of(project, "off")
     assert not has_saved(project, "off")
+    assert not [text for text in project.findings() if "keys_off" in text]
 
     # Without changes it is not saved again, so that there is nothing to pause for.
     saved = project.inside("cache", "stat -c %i.%y /data/dump.rdb")
@@ -89,7 +90,7 @@ def test_redis_comes_back_with_the_keys_that_it_had_at_the_backup(project: Check
 @pytest.mark.variant(of="test_redis_comes_back_with_the_keys_that_it_had_at_the_backup")
 def test_other_set_ups_are_saved_unless_that_could_stop_them(project: Checkout) -> None:
     project.write({"redis.conf": f'port 0\nunixsocket /tmp/s\nrequirepass "{PASSWORD}"\n'})
-    limited = redis(placement=on(WORKERS[0]), resources={"limits": {"memory": "80M"}})
+    limited = redis(resources={"limits": {"memory": "80M"}})
     deploy(
         project,
         {
@@ -116,12 +117,13 @@ def test_other_set_ups_are_saved_unless_that_could_stop_them(project: Checkout) 
     for service in large:
         ask(project, service, LARGE)
     # After a fork that has failed, Redis refuses writes until it has saved.
-    limit = ("docker", "update", "--pids-limit", "1", project.container("forkless").id)
-    project.cluster.lab.enter(WORKERS[0], *limit)
+    forkless = project.container("forkless")
+    project.cluster.lab.enter(forkless.host, "docker", "update", "--pids-limit", "1", forkless.id)
     said = project.type("stack backup run keys_socket keys_limited keys_unwritable")
     for service in ("socket", "script", "large", "forkless"):
         assert has_saved(project, service), service
         assert " ok" in state_of(project, service)
+    assert "t save in background: fork" in project.type("stack logs keys_forkless")
     assert not has_saved(project, "logged")
     assert " ok" in state_of(project, "logged")
     assert "a save could run out of memory" in said
