@@ -41,7 +41,7 @@ def ended_backups(change: ServiceChange) -> Iterator[Loss]:
     had = {
         name: mounts
         for name, mounts in _by_volume(change.former_services).items()
-        if any(mounted.policy.is_wanted for mounted in mounts)
+        if any(mounted.policy.is_wanted for mounted in mounts) or _has_default(change.before, name)
     }
     staying = (one for one in change.state.services if one.spec.name not in change.leaving)
     has = _by_volume(staying) if had else {}
@@ -51,7 +51,9 @@ def ended_backups(change: ServiceChange) -> Iterator[Loss]:
         is_gone = not change.running_before and name not in homes_of(change.before)
         if not own or is_gone or any(map(_follows_dump, new)):
             continue
-        if _gets_default(change.state, new):
+        if not any(mounted.policy.is_wanted for mounted in old):
+            ended = list(_replaced_default(new))
+        elif _gets_default(change.state, new):
             ended = list(_beyond_default(old, own, change.no_failover))
         else:
             ended = list(_unasked(old, new, own, change.no_failover))
@@ -63,6 +65,21 @@ def ended_backups(change: ServiceChange) -> Iterator[Loss]:
                 f" `{keys}` under the volume's `x-stack`"
             )
             yield Loss("backup", name, text, names_in_files(change.stack, name))
+
+
+def _has_default(state: ClusterState, name: str) -> bool:
+    """Whether another node keeps default backups of a volume."""
+    home = homes_of(state).get(name)
+    if home is None or not home.has_default_backups:
+        return False
+    return any(node.id != home.node_id for node in state.nodes.find("copy", name))
+
+
+def _replaced_default(new: Sequence[_Mounted]) -> Iterator[_Ended]:
+    """Yield what a volume loses to ``offsite: true`` alone, which is a whole policy of its own."""
+    is_decided = any(mounted.policy.backups or mounted.policy.is_off for mounted in new)
+    if _is_offsite(new) and not is_decided:
+        yield _Ended("default backups on another node", "backups: 1")
 
 
 def _gets_default(state: ClusterState, mounts: Sequence[_Mounted]) -> bool:

@@ -8,12 +8,14 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from cluster.model.volumes.volume import AnonymousVolume
+from cluster.locality.homes import set_home
+from cluster.model.volumes.volume import AnonymousVolume, VolumeBackup, VolumeHome
 from stack.deploy.waiting.domain_rollback import _roll_back
 from stack.engine.client import EngineClient
 from stack.engine_api.backup_policy import BACKUPS_LABEL, DEFAULTS_LABEL
 from stack.engine_api.well_known import EXTENSION_LABEL
 from tests.unit.cluster.rules.shop_project import DEPLOY, DRY_RUN, Shop, accepts_in, shop
+from tools.support.builders import make_node
 
 __all__ = ["shop"]
 pytestmark = pytest.mark.with_features
@@ -176,6 +178,31 @@ async def test_the_default_takes_over_from_keys_that_ask_for_no_more(shop, volum
     if lost:
         keys = said.partition("or write `")[2].partition("`")[0]
         await shop(*DEPLOY, file=project(keys))
+
+
+@pytest.mark.parametrize(
+    ("volume", "is_refused"),
+    [
+        ("offsite: true", True),
+        ("offsite: true, backups: 1", False),
+        ("offsite: true, backups: 0", False),
+        ("offsite: false", False),
+        ("backups: 0", False),
+    ],
+)
+async def test_asking_for_offsite_backups_does_not_end_the_default_unawares(
+    shop: Shop, volume: str, is_refused: bool
+) -> None:
+    def back_up(tx) -> None:
+        [node] = tx.state.nodes
+        home = VolumeHome(node_id=node.id, node_name="a", has_default_backups=True)
+        set_home(tx, "shop_data", home)
+        tx.create(replace(make_node("b"), backups=(VolumeBackup(volume="shop_data", id="1"),)))
+
+    await shop(*DEPLOY, file=project())
+    await shop.node.store().update(back_up)
+    said = await shop(*DEPLOY, file=project(volume), code=int(is_refused))
+    assert ("loses its default backups on another node" in said) == is_refused
 
 
 async def test_a_volume_with_only_offsite_backups_keeps_them(shop: Shop) -> None:
