@@ -10,7 +10,7 @@ lock. Its value is the members of `_Record`, with spaces between them (format 1)
 import contextlib
 import hashlib
 import os
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from enum import IntEnum
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -30,11 +30,15 @@ _MOST_RECORDS: Final = 8
 
 
 class DataDirectory(NamedTuple):
-    """A directory that a replica writes to; `source` is the volume's name, or the mounted path."""
+    """A directory that a replica writes to; `source` is the volume's name, or the mounted path.
+
+    A backup is no directory, and gives its extended `attributes` instead.
+    """
 
     path: Path
     source: str
     target: str
+    attributes: Mapping[str, bytes] | None = None
 
 
 class Replica(NamedTuple):
@@ -73,7 +77,7 @@ def choose_name(replica: Replica, directories: Iterable[DataDirectory]) -> str:
     """Return the host name for a new container of a replica that writes to these directories."""
     claimed = []
     for directory in directories:
-        for attribute, record in _records_in(directory.path).items():
+        for attribute, record in _records_in(directory).items():
             if claim := _claim(replica, directory, attribute, record):
                 claimed.append((claim, record.name))
     if claimed:
@@ -96,7 +100,7 @@ def _record_in(directory: DataDirectory, replica: Replica, name: str) -> None:
     """Write a replica's record, and then remove the record from which it has inherited the name."""
     own = _attribute_of(replica)
     wanted = _record_of(replica, directory, name)
-    others = _records_in(directory.path)
+    others = _records_in(directory)
     present = others.pop(own, None)
     inherited = [attribute for attribute, record in others.items() if record.name == name]
     is_full = present is None and len(others) - len(inherited) >= _MOST_RECORDS
@@ -127,19 +131,28 @@ def _claim(
     return _Claim.REMAINING if naming.is_only_replica else None
 
 
-def _records_in(directory: Path) -> dict[str, _Record]:
+def _records_in(directory: DataDirectory) -> dict[str, _Record]:
     """Return the valid records of a directory by their attributes."""
-    try:
-        attributes = [one for one in os.listxattr(directory) if one.startswith(HOST_NAME_PREFIX)]
-    except OSError:
-        return {}
+    attributes = directory.attributes
+    if attributes is None:
+        attributes = _attributes_in(directory.path)
     records = {}
-    for attribute in attributes:
-        with contextlib.suppress(OSError, UnicodeDecodeError, TypeError):
-            record = _Record._make(os.getxattr(directory, attribute).decode().split())
-            if record.format == _FORMAT and is_generated(record.name):
+    for attribute, value in attributes.items():
+        with contextlib.suppress(UnicodeDecodeError, TypeError):
+            record = _Record._make(value.decode().split())
+            is_valid = record.format == _FORMAT and is_generated(record.name)
+            if is_valid and attribute.startswith(HOST_NAME_PREFIX):
                 records[attribute] = record
     return records
+
+
+def _attributes_in(directory: Path) -> dict[str, bytes]:
+    attributes = {}
+    with contextlib.suppress(OSError):
+        for attribute in os.listxattr(directory):
+            with contextlib.suppress(OSError):  # it is removed meanwhile
+                attributes[attribute] = os.getxattr(directory, attribute)
+    return attributes
 
 
 def _record_of(replica: Replica, directory: DataDirectory, name: str) -> _Record:

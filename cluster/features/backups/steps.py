@@ -44,10 +44,12 @@ class Dump(TransferStep, frozen=True, kw_only=True, tag="dump"):
 class Describe(TransferStep, frozen=True, kw_only=True, tag="describe"):
     """Returns the `FrozenVolume` in the mirror.
 
-    With `allows_blocks`, a mirror with large files gets the digest of a block-wise backup.
+    With `allows_blocks`, a mirror with large files gets the digest of a block-wise backup. With
+    `allows_pages` too, the digest is that of format 3.
     """
 
     allows_blocks: bool = False
+    allows_pages: bool = False
 
 
 class NoteRun(NodeStep, frozen=True, kw_only=True, tag="note run"):
@@ -59,6 +61,10 @@ class NoteRun(NodeStep, frozen=True, kw_only=True, tag="note run"):
 
 class SendBlocks(PipedStep, frozen=True, kw_only=True, tag="send blocks"):
     """Sends the large files that `Describe` has found, as far as `ReceiveBlocks` lacks them."""
+
+
+class SendPages(PipedStep, frozen=True, kw_only=True, tag="send pages"):
+    """Sends the pages that `Describe` has made, as far as `ReceivePages` lacks them."""
 
 
 class OffsiteStep(TransferStep, frozen=True, kw_only=True):
@@ -94,14 +100,21 @@ class BackupStep(TransferStep, frozen=True, kw_only=True):
 
 
 class ReceiveBlocks(PipedStep, frozen=True, kw_only=True, tag="receive blocks"):
-    """Stores the large files of a block-wise backup, before `ReceiveBackup` gets the rest."""
+    """Stores the large files of a block-wise backup, before the rest arrives."""
+
+    record: VolumeBackup
+    replaces: tuple[str, ...] = ()  # the ID of an earlier backup that it may build on
+
+
+class ReceivePages(PipedStep, frozen=True, kw_only=True, tag="receive pages"):
+    """Stores and checks all but the large files of a backup of format 3."""
 
     record: VolumeBackup
     replaces: tuple[str, ...] = ()  # the ID of an earlier backup that it may build on
 
 
 class ReceiveBackup(PipedStep, frozen=True, kw_only=True, tag="copy"):
-    """Runs the receiving end of rsync."""
+    """Runs the receiving end of rsync, for a backup of format 1 or 2."""
 
     record: VolumeBackup
     replaces: tuple[str, ...] = ()  # the ID of an earlier backup that it may build on
@@ -182,7 +195,7 @@ class RestoreBackup(BackupStep, frozen=True, kw_only=True, tag="recover"):
 
 
 class SendLargeFiles(PipedStep, frozen=True, kw_only=True, tag="send large files"):
-    """Sends the large files of a block-wise backup, before `SendBackup` sends the rest."""
+    """Sends the large files of a block-wise backup, before the rest is sent."""
 
     record: VolumeBackup
 
@@ -192,9 +205,13 @@ class StageLargeFiles(PipedStep, frozen=True, kw_only=True, tag="stage large fil
 
 
 class SendBackup(PipedStep, frozen=True, kw_only=True, tag="send backup"):
-    """Runs the sending end of rsync on a backup that the node keeps; `Stage` receives it."""
+    """Sends a backup that the node keeps: format 3 to `StagePages`, and others to `Stage`."""
 
     record: VolumeBackup
+
+
+class StagePages(PipedStep, frozen=True, kw_only=True, tag="stage pages"):
+    """Writes the files of a backup of format 3 to the staging directory."""
 
 
 class CheckRestored(BackupStep, frozen=True, kw_only=True, tag="check restored"):

@@ -26,6 +26,9 @@ LOCAL_DRIVERS: Final = frozenset({"", "local"})
 BLOCKWISE: Final = "2:"
 """Begins the digest of a backup of format 2, which stores its large files block by block."""
 
+PAGED: Final = "3:"
+"""Begins the digest of a backup of format 3; `BLOCKWISE` follows if that has large files."""
+
 UNWRITTEN: Final = ("given", "empty")
 """The values of `content` for a volume that no container has written to."""
 
@@ -131,7 +134,7 @@ class VolumeBackup(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """A complete backup of a volume that a node keeps: the data from `same_since` to `taken_at`.
 
     The leader lets `taken_at` only grow, whatever its clock does. The volumes of one backup run get
-    the same `taken_at`. `digest` is that of `cluster.features.backups.node.checksums`.
+    the same `taken_at`. `digest` is that of `pages` or `checksums` in `backups.node`.
     """
 
     volume: str
@@ -154,7 +157,12 @@ class VolumeBackup(ObjectStruct, frozen=True, kw_only=True, gc=False):
     @property
     def is_blockwise(self) -> bool:
         """Whether it stores its large files block by block."""
-        return self.digest.startswith(BLOCKWISE)
+        return self.digest.removeprefix(PAGED).startswith(BLOCKWISE)
+
+    @property
+    def is_paged(self) -> bool:
+        """Whether it stores its names and small files in pages, which backups share."""
+        return self.digest.startswith(PAGED)
 
     def shows(self, moment: int) -> bool:
         """Whether the volume had this data at a moment."""

@@ -47,7 +47,7 @@ SPARE_TARGETS: Final = 2
 """So many nodes may fail in a run, and the next ones are tried."""
 
 ATTEMPTS: Final = 3
-"""The first attempt of a transfer trusts the sizes and times in the previous backup. The second one
+"""The first attempt of rsync trusts the sizes and times in the previous backup. The second one
 compares the contents, and the last one sends everything. The large files of a block-wise backup are
 sent once, before these attempts."""
 
@@ -245,7 +245,7 @@ class Deliveries:
         A node that has plain files and no room to change the format gets plain files again, as the
         first block-wise backup shares no large file with them.
         """
-        if not record.is_blockwise or basis is None or basis.is_blockwise:
+        if not record.is_blockwise or basis is None or basis.is_blockwise or basis.is_paged:
             return record
         if await self._removals.room_on(node) >= record.size_bytes:
             return record
@@ -271,6 +271,15 @@ class Deliveries:
                 self._requests, (source, offer), (node, store), self._pace, idle_s=idle_s
             )
             log.info("blocks sent", volume=name, node=node.shown_name, **sent._asdict())
+        if record.is_paged:
+            offer_pages = steps.SendPages(volume=name, transfer_id=run_id)
+            store_pages = steps.ReceivePages(
+                volume=name, transfer_id=run_id, record=record, replaces=basis
+            )
+            ends = (source, offer_pages), (node, store_pages)
+            sent = await pipe(self._requests, *ends, self._pace, idle_s=idle_s)
+            log.info("backup sent", volume=name, node=node.shown_name, **sent._asdict())
+            return replace(record, is_relayed=sent.is_relayed)
         for attempt in range(ATTEMPTS if basis else 1):
             is_last = attempt == ATTEMPTS - 1
             base = () if is_last else basis

@@ -153,5 +153,6 @@ async def _send_backup(
         stage_large = steps.StageLargeFiles(volume=into.volume, transfer_id=transfer_id)
         await pipe(requests, (keeper, large), (node, stage_large), idle_s=idle_s)
     send = steps.SendBackup(volume=name, transfer_id=transfer_id, record=backup)
-    stage = Stage(volume=into.volume, transfer_id=transfer_id)
+    receiving = steps.StagePages if backup.is_paged else Stage
+    stage = receiving(volume=into.volume, transfer_id=transfer_id)
     await pipe(requests, (keeper, send), (node, stage), idle_s=idle_s)

@@ -28,6 +28,7 @@ from typing import Final, NamedTuple, Self
 
 from cluster.engine.directory_trees import remove_tree
 from cluster.features.backups.node import segments
+from cluster.features.backups.node.page_store import PagedBackup, own_pages
 from cluster.features.backups.node.segments import (
     BLOCK_BYTES,
     SEGMENT_BLOCKS,
@@ -206,11 +207,14 @@ class SegmentWriter:
 
 
 def remove_backup(backup: Path) -> None:
-    """Remove the directory of a backup that is not listed, and free the slots that only it had.
+    """Remove the directory of a backup that is not listed, and free the slots and pages of its own.
 
     Raises:
         Unavailable: something in it cannot be removed.
     """
+    if not backup.exists():
+        return
+    PagedBackup(backup).release()
     ending = set()
     for blocks in backup.glob(f"{_SEGMENTS}/*{_BLOCKS}"):
         with contextlib.suppress(OSError):
@@ -232,8 +236,8 @@ def own_bytes(backups: Collection[Path]) -> int:
     """Return the room that removing these complete backups would free, as others share the rest."""
     found = Counter[int]()
     freed = 0
-    for backup in backups:
-        for parent, _, names in os.walk(backup):
+    for directory in (*backups, *own_pages(backups)):
+        for parent, _, names in os.walk(directory):
             for name in names:
                 try:
                     status = Path(parent, name).lstat()

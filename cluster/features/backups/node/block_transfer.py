@@ -1,4 +1,4 @@
-"""Sends large files between nodes block by block; rsync sends the rest of a volume afterwards.
+"""Sends large files between nodes block by block; the rest of a volume is sent afterwards.
 
 For a backup, the source describes its large files. The target takes over the segments that its
 previous backup has, and asks for each other one with the digests of the version that it has. The
@@ -75,11 +75,16 @@ class Messages:
         """
         length = int.from_bytes(await self._take(_LENGTH_BYTES))
         if length > _LARGEST_MESSAGE_BYTES:
-            raise _invalid("it is too long")
+            raise invalid_message("it is too long")
         try:
             return msgspec.msgpack.decode(await self._take(length), type=kind)
         except msgspec.DecodeError as error:
-            raise _invalid(str(error)) from None
+            raise invalid_message(str(error)) from None
+
+    async def wait_for_end(self) -> None:
+        """Return when the other end has stopped."""
+        async for _ in self._received:
+            pass
 
     async def _take(self, length: int) -> bytearray:
         while len(self._buffer) < length:
@@ -104,10 +109,10 @@ async def send_changes(digests: MirrorDigests, other: Messages) -> None:
     await _send_descriptions([file for _, file in files], other)
     while isinstance(request := await other.receive(_Request | bool), _Request):
         if request.file >= len(files) or len(request.digests) not in (0, len(ZERO_DIGESTS)):
-            raise _invalid("it is no request for a segment")
+            raise invalid_message("it is no request for a segment")
         inode, file = files[request.file]
         if request.number not in file.segments:
-            raise _invalid("it asks for a segment that does not exist")
+            raise invalid_message("it asks for a segment that does not exist")
         others = request.digests or ZERO_DIGESTS
         await other.send(await in_thread(digests.changed_blocks, inode, request.number, others))
     has_arrived = request
@@ -192,7 +197,7 @@ async def _receive_descriptions(other: Messages) -> list[LargeFile]:
     files = []
     while file := await other.receive(LargeFile | None):
         if other.received_bytes > _ALL_DESCRIPTIONS_BYTES:
-            raise _invalid("it describes too many large files")
+            raise invalid_message("it describes too many large files")
         files.append(file)
     return files
 
@@ -230,5 +235,6 @@ def _base(basis: StoredBackup | None, digest: bytes | None) -> Segment | None:
     return segment if segment.is_sound() else None
 
 
-def _invalid(reason: str) -> FailedPrecondition:
+def invalid_message(reason: str) -> FailedPrecondition:
+    """Return the error for a message that no node of this release would send."""
     return FailedPrecondition(f"the other node has sent an invalid message: {reason}")

@@ -4,6 +4,7 @@ Both ends of a transfer make the list, and a backup counts only if the digests o
 Each end reads only the files that have changed since its last list. The receiver keeps its list
 beside the backup, so that damage can be found later.
 
+These lists serve the formats 1 and 2 (`stored_backup`). `pages` have the same checksums of data.
 In a *block-wise* list, the checksum of a large file is made from those of its blocks (`segments`).
 """
 
@@ -36,6 +37,14 @@ _CHUNK_BYTES: Final = 1024 * 1024
 _ZEROS: Final = bytes(_CHUNK_BYTES)
 
 
+class Summary(NamedTuple):
+    """What a `FrozenVolume` says of the files of a volume."""
+
+    digest: str
+    size_bytes: int
+    is_empty: bool
+
+
 class Listing(NamedTuple):
     """`files` has a checksum of attributes and content for each name, directories and links too."""
 
@@ -52,6 +61,11 @@ class Listing(NamedTuple):
     def blockwise_digest(self) -> str:
         """The digest of a block-wise list that has large files; it is as long as any other."""
         return BLOCKWISE + self.digest[len(BLOCKWISE) :]
+
+    def summary(self, *, has_large_files: bool = False) -> Summary:
+        """Sum the list up; only a block-wise one `has_large_files`."""
+        digest = self.blockwise_digest if has_large_files else self.digest
+        return Summary(digest, self.size_bytes, is_empty=not (self.known or has_large_files))
 
 
 def list_files(
@@ -79,7 +93,7 @@ def list_files(
             elif is_file:
                 key = _key(status, is_written=is_written)
                 if key not in sums:  # further hard links are neither read nor counted
-                    sums[key] = known.get(key) or _content(path)
+                    sums[key] = known.get(key) or read_content(path)
                     size_bytes += status.st_blocks * _BLOCK_BYTES
                 content = sums[key]
             files[name] = hashlib.sha256(facts + content).digest()
@@ -129,7 +143,9 @@ def has_listed_content(path: Path, listing: Listing) -> bool:
     status = path.lstat()
     known = listing.known.get(_key(status, is_written=False))
     return (
-        stat.S_ISREG(status.st_mode) and known is not None and known == _content(os.fsencode(path))
+        stat.S_ISREG(status.st_mode)
+        and known is not None
+        and known == read_content(os.fsencode(path))
     )
 
 
@@ -151,12 +167,18 @@ def restore_times(root: Path, expected: Listing, found: Listing) -> None:
                 os.utime(path, ns=(time_ns, time_ns), follow_symlinks=False)
 
 
-def _key(status: os.stat_result, *, is_written: bool) -> bytes:
-    changed_ns = status.st_ctime_ns if is_written else 0
-    return b"%x %x %x %x" % (status.st_ino, status.st_size, status.st_mtime_ns, changed_ns)
+def checksum_of(data: bytes) -> bytes:
+    """Return what `read_content` would for a file with this data."""
+    total = hashlib.sha256()
+    for offset in range(0, len(data), _CHUNK_BYTES):
+        chunk = memoryview(data)[offset : offset + _CHUNK_BYTES]
+        if not _ZEROS.startswith(chunk):
+            total.update(b"%d " % offset)
+            total.update(chunk)
+    return total.digest()
 
 
-def _content(path: bytes) -> bytes:
+def read_content(path: bytes) -> bytes:
     """Return the checksum of a file's chunks that are not all zeros: holes may be terabytes."""
     total = hashlib.sha256()
     offset = 0
@@ -172,3 +194,8 @@ def _content(path: bytes) -> bytes:
                     break
                 offset = found - found % _CHUNK_BYTES
     return total.digest()
+
+
+def _key(status: os.stat_result, *, is_written: bool) -> bytes:
+    changed_ns = status.st_ctime_ns if is_written else 0
+    return b"%x %x %x %x" % (status.st_ino, status.st_size, status.st_mtime_ns, changed_ns)

@@ -5,13 +5,14 @@ would write into all. A clone shares no file with its backup; on XFS and btrfs i
 """
 
 import os
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
 from cluster.engine.directory_trees import ENVIRONMENT
 from cluster.errors import FailedPrecondition
 from cluster.features.volumes.node.child_process import DataProgram
-from cluster.features.volumes.node.files import disk_usage, in_thread, room_at
+from cluster.features.volumes.node.files import in_thread, room_at
 from cluster.features.volumes.node.mirror import can_clone
 from cluster.system import libc
 from stack.engine_api.wording import format_size
@@ -20,23 +21,29 @@ _CP: Final = ("cp", "--archive", "--reflink=auto", "--no-target-directory", "--"
 _SHOWN_ERROR_BYTES: Final = 300  # cp may complain about every file
 
 
-async def clone_tree(source: Path, target: Path, more_bytes: int = 0) -> None:
-    """Copy a directory that nobody changes to an empty or new one; links are copied as links.
-
-    There must also be room for `more_bytes`, which the caller adds afterwards.
+async def check_room_for_clone(target: Path, measure: Callable[[], int]) -> None:
+    """Check that a clone fits; `measure` returns its size, and may block.
 
     Raises:
-        FailedPrecondition: it does not fit, or cannot be read; `target` may have a part of it.
-        Unavailable: cp was killed.
+        FailedPrecondition: it does not.
     """
     if not await in_thread(can_clone, target):
-        needed = await in_thread(disk_usage, source) + more_bytes
+        needed = await in_thread(measure)
         room = await in_thread(room_at, target.parent)
         if needed > room:
             raise FailedPrecondition(
                 f"a clone of the backup needs {format_size(needed)}, and the disk has room for"
                 f" {format_size(room)}: free disk space"
             )
+
+
+async def clone_tree(source: Path, target: Path) -> None:
+    """Copy a directory that nobody changes to an empty or new one; links are copied as links.
+
+    Raises:
+        FailedPrecondition: it cannot be read; `target` may have a part of it.
+        Unavailable: cp was killed.
+    """
     with open(libc.memfd_create("messages"), "rb") as errors:  # noqa: PTH123, ASYNC230 - in memory
         command = (*_CP, str(source), str(target))
         async with DataProgram("cp", command, errors, env=ENVIRONMENT) as cp:

@@ -25,6 +25,7 @@ from cluster.features.volumes.node.confinement import closed_directory
 from cluster.system.durable_files import closing_descriptor
 
 _CHECKSUM_BYTES: Final = 32  # before a stored list
+_NO_NAMES: Final = frozenset({b"", b".", b".."})
 _Id = Annotated[int, msgspec.Meta(ge=0, lt=2**32)]
 
 
@@ -41,10 +42,8 @@ class LargeFile(msgspec.Struct, frozen=True, kw_only=True):
     segments: dict[SegmentNumber, SegmentDigest]
 
     def __post_init__(self) -> None:
-        for name in self.names:
-            top, *parts = name.split(b"/")
-            if top != b"." or not parts or b"\0" in name or {b"", b".", b".."} & set(parts):
-                raise ValueError("a name does not lead to a file of the volume")
+        if not all(map(is_file_name, self.names)):
+            raise ValueError("a name does not lead to a file of the volume")
         if any(b"\0" in key for key, _ in self.attributes):
             raise ValueError("an extended attribute has an invalid name")
         if max(self.segments, default=0) * SEGMENT_BYTES >= self.size:
@@ -54,6 +53,12 @@ class LargeFile(msgspec.Struct, frozen=True, kw_only=True):
 class _StoredList(msgspec.Struct):
     format: Literal[2]
     files: list[LargeFile]
+
+
+def is_file_name(name: bytes) -> bool:
+    """Whether a name begins with "./", and leads only downwards from there."""
+    top, *parts = name.split(b"/")
+    return top == b"." and bool(parts) and b"\0" not in name and _NO_NAMES.isdisjoint(parts)
 
 
 def describe(name: bytes, file: int, segments: Mapping[int, bytes]) -> LargeFile:
@@ -94,7 +99,7 @@ def read_list(path: Path) -> list[LargeFile]:
 def create_empty(root: Path, files: Sequence[LargeFile]) -> None:
     """Create files that have all their names and attributes, and a hole in place of their content.
 
-    Missing directories are created; rsync gives them their attributes afterwards.
+    Missing directories are created; they get their attributes with the other files.
     """
     with closed_directory(root) as directory:
         for file in files:

@@ -1,11 +1,13 @@
-"""Keeps the digests of the large files in a mirror, and renews only those of changed blocks.
+"""Keeps the digests of a mirror; of its large files, it renews only those of changed blocks.
 
 A *mirror* is a local snapshot beside a volume, and says which ranges of its files it has changed.
 So that a missed range cannot stay unnoticed, each listing also reads a share of the segments that
 were renewed in this way (`segments`). The digests of blocks are kept on the disk, beside the
-mirror's files, because they take 2 MB for each GB.
+mirror's files, because they take 2 MB for each GB. So a restart reads only the files that have
+changed. `page_listing` does the same for the small files.
 """
 
+import contextlib
 import math
 import os
 from collections import defaultdict
@@ -16,10 +18,12 @@ from pathlib import Path
 from threading import Lock
 from typing import Final, NamedTuple
 
-from cluster.engine.directory_trees import remove_tree
+import msgspec
+
 from cluster.features.backups.node import segments
-from cluster.features.backups.node.checksums import Known, Listing, list_files
+from cluster.features.backups.node.checksums import Known, Summary, list_files
 from cluster.features.backups.node.large_files import LargeFile, describe
+from cluster.features.backups.node.page_listing import PageListing
 from cluster.features.backups.node.segments import BLOCK_BYTES, SEGMENT_BLOCKS, SEGMENT_BYTES
 from cluster.features.volumes.node.mirror import Mirror
 from cluster.runtime.log import log
@@ -53,16 +57,24 @@ class _Place(NamedTuple):
 
 
 class MirrorDigests:
-    """The digests of one mirror; its methods block."""
+    """The digests of one mirror; its methods block.
+
+    Attributes:
+        pages: those of the last listing that had pages.
+    """
 
     def __init__(self, mirror: Mirror, directory: Path | None = None) -> None:
-        """Begin without digests, so that the first listing reads everything."""
+        """Begin with the digests that an earlier process has left, if any."""
         self._mirror = mirror
         self._directory = directory or mirror.files.with_name("digests")
-        self._known: Known = {}  # of the small files
+        self._blocks = self._directory / "blocks"
+        self._table = self._directory / "large-files"
+        self.pages = PageListing(mirror.files, self._directory / "pages")
+        self._known: Known = {}  # of the small files, for a listing without pages
         self._summed: dict[int, _Summed] = {}  # by inode
         self._unaudited: dict[_Place, None] = {}  # the one that has waited longest comes first
         self._is_trusted = False
+        self._has_listed = False
         self._busy = Lock()
 
     @property
@@ -74,18 +86,24 @@ class MirrorDigests:
         """Have the next listing read all large files."""
         self._is_trusted = False
 
-    def list_files(self) -> Listing:
-        """List the mirror block-wise."""
+    def list_files(self, *, has_pages: bool) -> Summary:
+        """List the mirror block-wise, for a backup of format 3 if that `has_pages`."""
         with self._busy:
             is_trusted = self._is_trusted
             self._is_trusted = False  # stays so after a failure, as the changes are taken
             changes = self._mirror.take_changes()
-            listing = self._list(changes) if is_trusted else None
-            if listing is None or not self._passes_audit():
-                self._forget()
-                listing = self._list({})
+            if not self._has_listed:
+                self._has_listed = True
+                self._begin_with(self._stored())
+                changes = {}  # they would not reach back to the stored digests
+            elif not is_trusted:
+                self._begin_with({})
+            summary = self._list(changes, has_pages=has_pages)
+            if not self._passes_audit():
+                self._begin_with({})
+                summary = self._list({}, has_pages=has_pages)
             self._is_trusted = True
-            return listing
+            return summary
 
     def changed_blocks(self, inode: int, number: int, others: bytes) -> segments.Blocks:
         """Return the blocks of a segment whose digests differ from `others`."""
@@ -94,13 +112,38 @@ class MirrorDigests:
             data = segments.read_blocks(file, positions, number * SEGMENT_BYTES)
         return segments.Blocks(positions, data)
 
-    def _forget(self) -> None:
-        self._summed = {}
-        self._unaudited = {}
-        remove_tree(self._directory)
-        self._directory.mkdir()
+    def _stored(self) -> dict[int, _Summed]:
+        """Return the files of an earlier process, unless it has died while it renewed them."""
+        try:
+            stored = msgspec.msgpack.decode(self._table.read_bytes(), type=dict[int, _Summed])
+        except OSError, msgspec.DecodeError:
+            return {}
+        return {inode: one for inode, one in stored.items() if self._has_digests(inode, one.file)}
 
-    def _list(self, changes: Mapping[int, Ranges]) -> Listing:
+    def _has_digests(self, inode: int, file: LargeFile) -> bool:
+        with contextlib.suppress(OSError):
+            return all(
+                segments.segment_digest(self._path(_Place(inode, number)).read_bytes()) == digest
+                for number, digest in file.segments.items()
+            )
+        return False
+
+    def _begin_with(self, summed: dict[int, _Summed]) -> None:
+        """Forget all digests but these; which of them were audited is not known."""
+        self._summed = summed
+        self._unaudited = {
+            _Place(inode, number): None
+            for inode, one in summed.items()
+            for number in one.file.segments
+        }
+        self._directory.mkdir(mode=0o700, exist_ok=True)
+        self._blocks.mkdir(exist_ok=True)
+        if not summed:
+            self._table.unlink(missing_ok=True)
+        for path in set(self._blocks.iterdir()).difference(map(self._path, self._unaudited)):
+            path.unlink()
+
+    def _list(self, changes: Mapping[int, Ranges], *, has_pages: bool) -> Summary:
         found: dict[int, _Summed] = {}
 
         def content(name: bytes, path: bytes, status: os.stat_result) -> bytes:
@@ -114,15 +157,22 @@ class MirrorDigests:
                     found[inode] = _Summed(version, describe(name, file, digests))
             return segments.content_digest(found[inode].file.segments)
 
-        listing = list_files(self._mirror.files, self._known, is_written=True, large=content)
-        self._known = listing.known
+        if has_pages:
+            self._known = {}
+            summary = self.pages.renew(content)
+        else:
+            listing = list_files(self._mirror.files, self._known, is_written=True, large=content)
+            self._known = listing.known
+            summary = listing.summary(has_large_files=bool(found))
         for inode, summed in self._summed.items():
             remaining = found[inode].file.segments if inode in found else {}
             for number in summed.file.segments.keys() - remaining.keys():
                 self._path(_Place(inode, number)).unlink()
                 self._unaudited.pop(_Place(inode, number), None)
+        if found != self._summed:
+            self._table.write_bytes(msgspec.msgpack.encode(found))
         self._summed = found
-        return listing
+        return summary
 
     def _segments_of(
         self, file: int, inode: int, version: _Version, ranges: Ranges | None
@@ -172,7 +222,7 @@ class MirrorDigests:
         return segments.segment_digest(digests)
 
     def _path(self, place: _Place) -> Path:
-        return self._directory / f"{place.inode}-{place.number}"
+        return self._blocks / f"{place.inode}-{place.number}"
 
     def _opened(self, inode: int) -> AbstractContextManager[int]:
         path = self._mirror.files / os.fsdecode(self._summed[inode].file.names[0])

@@ -7,6 +7,7 @@ still has.
 """
 
 import contextlib
+import hashlib
 import os
 import stat
 from collections.abc import Mapping, Sequence, Set
@@ -17,9 +18,11 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from cluster.engine.directory_trees import write_out
-from cluster.features.backups.node import checksums
+from cluster.features.backups.node import checksums, pages
 from cluster.features.backups.node.directories import BackupDirectories
 from cluster.features.backups.node.large_files import LargeFile
+from cluster.features.backups.node.page_store import is_content
+from cluster.features.backups.node.page_trees import set_attributes, write_file
 from cluster.features.backups.node.stored_backup import StoredBackup
 from cluster.features.backups.steps import Damage
 from cluster.features.volumes.node.files import in_thread
@@ -40,8 +43,9 @@ async def examine(directories: BackupDirectories, volume: str, backup_id: str) -
     others = [one.id for one in reversed(await directories.list(volume)) if one.id != backup_id]
     donors = [StoredBackup(await directories.directory(volume, other)) for other in others]
     async with directories.held(volume, backup_id) as (record, stored):
+        repair = _repair_paged if record.is_paged else _repair
         try:
-            before, after, digest = await in_thread(_repair, stored, record, donors)
+            before, after, digest = await in_thread(repair, stored, record, donors)
         except OSError:
             await directories.write(replace(record, is_damaged=True))
             raise
@@ -58,6 +62,24 @@ class _Outcome(NamedTuple):
     bad_inodes: Mapping[bytes, int]  # by name, before the repair
     still_damaged: Sequence[bytes]
     digest: str  # of what the backup has now
+
+
+def _repair_paged(
+    stored: StoredBackup, record: VolumeBackup, donors: Sequence[StoredBackup]
+) -> _Outcome:
+    bad = stored.check_pages()
+    if not bad:
+        return _Outcome({}, [], record.digest)
+    stored.paged.repair()
+    for file in stored.readable_large_files():
+        if file.names[0] in bad:
+            _repair_large(stored, file, donors)
+    write_out(stored.directory)
+    still_damaged = sorted(stored.check_pages())
+    if not still_damaged:
+        return _Outcome(bad, [], record.digest)
+    present = (entry for entry, _ in stored.present_entries(reads_large=True))
+    return _Outcome(bad, still_damaged, pages.digest_of_entries(present))
 
 
 def _repair(stored: StoredBackup, record: VolumeBackup, donors: Sequence[StoredBackup]) -> _Outcome:
@@ -78,8 +100,10 @@ def _repair(stored: StoredBackup, record: VolumeBackup, donors: Sequence[StoredB
         _repair_large(stored, file, donors)
         inodes.update(dict.fromkeys(file.names, 0))  # in the tree, it is only a hole
     small = set(bad).difference(*(file.names for file in large))
+    stored.paged.mark_pages_with(set(inodes.values()))  # later backups may have taken them over
     for donor in donors:
-        small -= _take_small(stored, expected, small, donor)
+        take = _take_from_pages if donor.is_paged else _take_small
+        small -= take(stored, expected, small, donor)
     write_out(stored.directory)
     found = stored.present_listing()
     return _Outcome(inodes, checksums.differing_names(expected, found), _digest(found, record))
@@ -97,9 +121,9 @@ def _undo_rounding(
     for file in stored.readable_large_files():
         with contextlib.suppress(FileNotFoundError):
             times = (file.mtime_ns, file.mtime_ns)
-            os.utime(_path(stored, file.names[0]), ns=times, follow_symlinks=False)
+            os.utime(stored.path_of(file.names[0]), ns=times, follow_symlinks=False)
     found = stored.present_listing()
-    bad = (_path(stored, name) for name in checksums.differing_names(expected, found))
+    bad = (stored.path_of(name) for name in checksums.differing_names(expected, found))
     if found.files.keys() == expected.files.keys() and all(map(_has_rounded_time, bad)):
         checksums.write_listing(stored.checksums, found)
     return found
@@ -136,11 +160,42 @@ def _take_small(
         if name not in expected.files or listing.files.get(name) != expected.files[name]:
             continue
         with contextlib.suppress(OSError):
-            good = _path(donor, name)
+            good = donor.path_of(name)
             if checksums.has_listed_content(good, listing):
-                _link(good, _path(stored, name), stored.directory / "repaired")
+                _link(good, stored.path_of(name), stored.directory / "repaired")
                 taken.add(name)
     return taken
+
+
+def _take_from_pages(
+    stored: StoredBackup, expected: checksums.Listing, names: Set[bytes], donor: StoredBackup
+) -> set[bytes]:
+    """Replace small files by copies from a donor of format 3, and return the ones that it had."""
+    taken = set[bytes]()
+    copy = stored.directory / "copied"
+    for page, entry in donor.entries() if names else ():
+        if entry.name not in names or _listed_as(entry) != expected.files.get(entry.name):
+            continue
+        with contextlib.suppress(OSError):
+            data = page.read(entry) if entry.has_data else b""
+            if data is not None and is_content(data, entry):
+                copy.unlink(missing_ok=True)
+                write_file(str(copy), data)
+                set_attributes(os.fsencode(copy), entry)
+                _link(copy, stored.path_of(entry.name), stored.directory / "repaired")
+                taken.add(entry.name)
+    copy.unlink(missing_ok=True)
+    return taken
+
+
+def _listed_as(file: pages.Entry) -> bytes:
+    """Return the checksum that a regular file has in a list of format 1 or 2."""
+    attributes = [(os.fsdecode(key), value) for key, value in file.attributes]
+    facts = (
+        file.name, file.name, file.mode, file.uid, file.gid, file.mtime_ns, file.size, 0, b"",
+        attributes,
+    )  # fmt: skip
+    return hashlib.sha256(repr(facts).encode() + file.content).digest()
 
 
 def _link(good: Path, damaged: Path, temporary: Path) -> None:
@@ -158,18 +213,9 @@ def _has_one_of(inodes: Mapping[bytes, int], other: StoredBackup) -> bool:
 def _inode(stored: StoredBackup, name: bytes) -> int:
     """Return the inode of a file in a backup; 0 if it is missing."""
     try:
-        return _path(stored, name).lstat().st_ino
+        return stored.path_of(name).lstat().st_ino
     except OSError:
         return 0
-
-
-def _path(stored: StoredBackup, name: bytes) -> Path:
-    """Return the path of a file in a backup, unless a link of a container lies on the way."""
-    tree = stored.tree.resolve()
-    path = tree / os.fsdecode(name)
-    if not path.is_relative_to(tree) or Path(os.path.realpath(path.parent)) != path.parent:
-        raise FileNotFoundError(path)
-    return path
 
 
 def _digest(listing: checksums.Listing, record: VolumeBackup) -> str:

@@ -8,7 +8,6 @@ from pathlib import Path
 
 from cluster.engine.delivery_records import put_record_inside
 from cluster.engine.volume_directory import data_of_aside
-from cluster.features.backups.node.checksums import list_files
 from cluster.features.backups.node.mirror_digests import MirrorDigests
 from cluster.features.backups.restore_steps import LendResting
 from cluster.features.volumes.node.confinement import check_mounts
@@ -18,7 +17,6 @@ from cluster.features.volumes.node.mirror import Mirror
 from cluster.features.volumes.node.pending_dumps import check_restored
 from cluster.features.volumes.node.programs import Send
 from cluster.features.volumes.node.steps import VolumeSteps
-from cluster.model.volumes.volume import FrozenVolume
 from stack.engine_api.volume_markers import MIRROR_PREFIX
 
 
@@ -50,21 +48,3 @@ async def lend_resting(volumes: VolumeSteps, step: LendResting, _: Received, sen
     finally:
         del volumes.mirrors[step.transfer_id, step.volume]
         await clean_up(data.remove)
-
-
-async def describe_resting(
-    volumes: VolumeSteps, data: RestingData, *, allows_blocks: bool
-) -> FrozenVolume:
-    """Read all of the data, and return its digest and size."""
-    if allows_blocks:
-        listing = await in_thread(data.digests.list_files)
-    else:
-        listing = await in_thread(list_files, data.files, {})
-    await volumes.pauses.check_unused([data.source])
-    has_large_files = allows_blocks and bool(data.digests.files)
-    return FrozenVolume(
-        mark=data.mark,
-        digest=listing.blockwise_digest if has_large_files else listing.digest,
-        size_bytes=listing.size_bytes,
-        is_empty=not (listing.known or has_large_files),
-    )

@@ -16,6 +16,7 @@ from typing import BinaryIO, Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from cluster.engine.directory_trees import remove_tree
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
 from cluster.executor.container import ContainerController
 from cluster.executor.early_checks import check_command
@@ -144,7 +145,12 @@ class RestoreTests:
         targets = {fill(mount.source, "source"): mount.target for mount in data_mounts(task.spec)}
         async with _held_for(self._directories, order) as tested:
             directories = [
-                DataDirectory(stored.tree, volume, targets[volume])
+                DataDirectory(
+                    stored.directory,
+                    volume,
+                    targets[volume],
+                    await in_thread(stored.top_attributes),
+                )
                 for volume, (_, stored) in tested.items()
                 if volume in targets
             ]
@@ -227,7 +233,9 @@ class RestoreTests:
                 continue
             await in_thread(empty_directory, root)  # of the image's files
             subpath = mount.volume_options.subpath if mount.volume_options and not whole else ""
-            await sources[name].clone(root, _within(sources[name].tree, subpath))
+            await sources[name].clone(root)
+            if subpath:
+                await in_thread(_keep_only, root, subpath)
 
     async def _wait_ready(self, controller: ContainerController, *, may_recover: bool) -> bool:
         """Wait until the container is healthy, or steady; return whether it has a health check."""
@@ -369,6 +377,17 @@ async def _backups_at(
         if len(shown) == len(generations):
             return shown
     raise Unavailable(f"it has no backup of {', '.join(generations)} any more")
+
+
+def _keep_only(clone: Path, subpath: str) -> None:
+    """Put a directory of a clone in the place of the whole clone."""
+    part = _within(clone, subpath)
+    if not part.is_dir():
+        raise FailedPrecondition(f"{subpath} is no directory in the backup")
+    if part != clone.resolve():
+        kept = part.rename(clone.with_name("subpath"))  # it goes with the anonymous volume
+        remove_tree(clone)
+        kept.rename(clone)
 
 
 def _within(files: Path, name: str) -> Path:

@@ -22,11 +22,12 @@ from cluster.engine.volume_directory import mark_of
 from cluster.errors import DiskFull, FailedPrecondition, NotFound, PermissionDenied, Unavailable
 from cluster.executor.volumes.volume_contents import content_now
 from cluster.features.backups import restore_steps, steps
-from cluster.features.backups.node import block_transfer
+from cluster.features.backups.node import block_transfer, page_transfer, pages
 from cluster.features.backups.node.block_store import own_bytes, remove_backup
 from cluster.features.backups.node.block_transfer import Messages
 from cluster.features.backups.node.checksums import (
     Known,
+    Summary,
     list_files,
     read_large,
     read_listing,
@@ -38,11 +39,12 @@ from cluster.features.backups.node.disk_room import measure_restored, measure_ro
 from cluster.features.backups.node.dumps import check_dump, stage_dump, why_failed
 from cluster.features.backups.node.large_files import create_empty
 from cluster.features.backups.node.mirror_digests import MirrorDigests
+from cluster.features.backups.node.page_listing import read_entries
 from cluster.features.backups.node.recovery import set_aside, take_backup
 from cluster.features.backups.node.relay import relayed
 from cluster.features.backups.node.repairs import examine
 from cluster.features.backups.node.restic import Restic, check_restic
-from cluster.features.backups.node.resting_data import RestingData, describe_resting, lend_resting
+from cluster.features.backups.node.resting_data import RestingData, lend_resting
 from cluster.features.backups.node.restore_tests import fetch_for_test
 from cluster.features.backups.node.run_numbers import last_run, note_run
 from cluster.features.backups.node.segments import LARGE_BYTES
@@ -56,10 +58,10 @@ from cluster.features.volumes.node.handlers import (
     streaming,
     watch_room,
 )
-from cluster.features.volumes.node.mirror import can_clone
+from cluster.features.volumes.node.mirror import Mirror, can_clone
 from cluster.features.volumes.node.programs import Send, check_rsync, push, take
 from cluster.features.volumes.node.steps import VolumeSteps
-from cluster.model.volumes.volume import DUMP_FILE, FrozenVolume
+from cluster.model.volumes.volume import DUMP_FILE, FrozenVolume, VolumeBackup
 from cluster.runtime.task_group import run_beside, unavailable_after
 from stack.engine_api.phrases import IS_DAMAGED
 from stack.engine_api.well_known import TASK_ID_LABEL
@@ -98,10 +100,12 @@ class BackupSteps:
             plain(steps.Describe, self._describe),
             plain(steps.NoteRun, self._note_run),
             streaming(steps.SendBlocks, self._send_blocks),
+            streaming(steps.SendPages, self._send_pages),
             streaming(steps.SaveOffsite, self._save_offsite),
             plain(steps.CheckRestic, lambda _: in_thread(check_restic)),
             streaming(steps.ExpectBackups, self._expect),
             streaming(steps.ReceiveBlocks, self._receive_blocks),
+            streaming(steps.ReceivePages, self._receive_pages),
             streaming(steps.ReceiveBackup, self._receive),
             plain(steps.SumBackup, self._write_checksums),
             plain(steps.PublishBackup, self._publish),
@@ -115,6 +119,7 @@ class BackupSteps:
             streaming(steps.SendLargeFiles, self._send_large_files),
             streaming(steps.StageLargeFiles, self._stage_large_files),
             streaming(steps.SendBackup, self._send),
+            streaming(steps.StagePages, self._stage_pages),
             plain(steps.CheckRestored, self._check_restored),
             streaming(steps.FetchOffsite, self._fetch),
             plain(steps.SetAside, self._set_aside),
@@ -192,46 +197,49 @@ class BackupSteps:
     async def _describe(self, step: steps.Describe) -> FrozenVolume:
         """Return the digest and size of a run's mirror; a lasting one's checksums are cached."""
         mirror = self._volumes.mirror(step.transfer_id, step.volume)
-        if isinstance(mirror, RestingData):
-            return await describe_resting(self._volumes, mirror, allows_blocks=step.allows_blocks)
         name = step.volume
-        is_lasting = mirror is self._volumes.lasting.get(name)
+        if isinstance(mirror, RestingData):
+            summary = await self._list(step, mirror)
+            await self._volumes.pauses.check_unused([mirror.source])
+            return FrozenVolume(mark=mirror.mark, **summary._asdict())
         await in_thread(mirror.tidy)
-        has_large_files = False
-        if step.allows_blocks:
-            digests = MirrorDigests(mirror)
-            if is_lasting:
-                digests = self._mirror_digests.setdefault(name, digests)
-            listing = await in_thread(digests.list_files)
-            has_large_files = bool(digests.files)
-        else:
-            known = self._known_checksums.get(name, {}) if is_lasting else {}
-            listing = await in_thread(list_files, mirror.files, known, is_written=True)
-            if is_lasting:
-                self._known_checksums[name] = listing.known
+        summary = await self._list(step, mirror)
         root = await self._volumes.root(name)
         if mirror.mark != mark_of(root):
             raise Unavailable(f"volume {name} was replaced meanwhile")
-        return FrozenVolume(
-            mark=mirror.mark,
-            digest=listing.blockwise_digest if has_large_files else listing.digest,
-            size_bytes=listing.size_bytes,
-            is_empty=not (listing.known or has_large_files),
-            last_run=await in_thread(last_run, root),
-        )
+        run = await in_thread(last_run, root)
+        return FrozenVolume(mark=mirror.mark, last_run=run, **summary._asdict())
+
+    async def _list(self, step: steps.Describe, mirror: Mirror) -> Summary:
+        name = step.volume
+        if step.allows_blocks:
+            digests = self._digests_of(name, mirror)
+            return await in_thread(digests.list_files, has_pages=step.allows_pages)
+        is_lasting = mirror is self._volumes.lasting.get(name)
+        known = self._known_checksums.get(name, {}) if is_lasting else {}
+        listing = await in_thread(list_files, mirror.files, known, is_written=True)
+        if is_lasting:
+            self._known_checksums[name] = listing.known
+        return listing.summary()
+
+    def _digests_of(self, name: str, mirror: Mirror) -> MirrorDigests:
+        if isinstance(mirror, RestingData):
+            return mirror.digests
+        if mirror is self._volumes.lasting.get(name):
+            return self._mirror_digests.setdefault(name, MirrorDigests(mirror))
+        return MirrorDigests(mirror)  # for an off-site backup, which needs only the summary
 
     async def _note_run(self, step: steps.NoteRun) -> None:
         async with self._run_number_lock:  # an off-site run may be under way too
             await in_thread(note_run, await self._volumes.root(step.volume), step.number)
 
     async def _send_blocks(self, step: steps.SendBlocks, received: Received, send: Send) -> None:
-        mirror = self._volumes.mirror(step.transfer_id, step.volume)  # raises if the run has ended
-        digests = self._mirror_digests.get(step.volume)
-        if isinstance(mirror, RestingData):
-            digests = mirror.digests
-        if digests is None:
-            raise Unavailable(f"the mirror of volume {step.volume} has no checksums")
+        digests = self._digests_of(step.volume, self._volumes.mirror(step.transfer_id, step.volume))
         await block_transfer.send_changes(digests, Messages(received, send))
+
+    async def _send_pages(self, step: steps.SendPages, received: Received, send: Send) -> None:
+        digests = self._digests_of(step.volume, self._volumes.mirror(step.transfer_id, step.volume))
+        await page_transfer.send_changes(digests.pages, Messages(received, send))
 
     async def _save_offsite(self, step: steps.SaveOffsite, received: Received, send: Send) -> None:
         files = self._volumes.mirror(step.transfer_id, step.volume).files
@@ -268,12 +276,27 @@ class BackupSteps:
         work = block_transfer.receive_changes(incoming, basis, Messages(received, send))
         await run_beside(work, watch_room(incoming, step.volume))
 
+    async def _receive_pages(
+        self, step: steps.ReceivePages, received: Received, send: Send
+    ) -> None:
+        incoming = await self.directories.incoming(step.volume, step.transfer_id)
+        basis = await self._basis(step.volume, step.replaces)
+        if basis is None and not step.record.is_blockwise:
+            _check_room(f"a backup of {step.volume}", step.record.size_bytes, incoming)
+        if basis is not None and not await in_thread(page_transfer.audit, basis, step.transfer_id):
+            await self.directories.mark_shared_damage(step.volume)
+        other = Messages(received, send)
+        work = page_transfer.receive_changes(StoredBackup(incoming), step.record, basis, other)
+        await run_beside(work, watch_room(incoming, step.volume))
+
     async def _receive(self, step: steps.ReceiveBackup, received: Received, send: Send) -> None:
         incoming = await self.directories.incoming(step.volume, step.transfer_id)
         is_blockwise = step.record.is_blockwise
         tree = incoming / (TREE if is_blockwise else FILES)
         await in_thread(remove_tree, tree)
         basis = await self._basis(step.volume, step.replaces)
+        if basis is not None and basis.is_paged:  # the cluster is going back to an earlier release
+            basis = None
         if basis is None and not is_blockwise:
             _check_room(f"a backup of {step.volume}", step.record.size_bytes, incoming)
         tree.mkdir()
@@ -356,17 +379,20 @@ class BackupSteps:
         await self._volumes.fill(step, lambda into: block_transfer.receive_whole(into, other))
 
     async def _send(self, step: steps.SendBackup, received: Received, send: Send) -> None:
-        """Send a backup's tree; rsync passes over the large files, which the other end has."""
+        """Send all but the large files of a backup, which the other end has."""
         async with self.directories.held(step.volume, step.record.id) as held:
-            await push(held.stored.tree, received, send, is_quiet=True, by_content=False)
+            if held.record.is_paged:
+                await page_transfer.send_whole(held.stored, Messages(received, send))
+            else:
+                await push(held.stored.tree, received, send, is_quiet=True, by_content=False)
+
+    async def _stage_pages(self, step: steps.StagePages, received: Received, send: Send) -> None:
+        other = Messages(received, send)
+        await self._volumes.fill(step, lambda into: page_transfer.receive_whole(into, other))
 
     async def _check_restored(self, step: steps.CheckRestored) -> None:
         staged = await self._volumes.staged(step)
-        is_blockwise = step.record.is_blockwise
-        listing = await in_thread(
-            list_files, staged, {}, large=read_large if is_blockwise else None
-        )
-        if (listing.blockwise_digest if is_blockwise else listing.digest) != step.record.digest:
+        if await in_thread(_digest_of, staged, step.record) != step.record.digest:
             name = step.record.volume
             raise FailedPrecondition(
                 f"the backup of volume {name} {IS_DAMAGED}, and nothing was changed: choose another"
@@ -399,6 +425,14 @@ class BackupSteps:
             return False
         await self._volumes.remove(step.volume)
         return True
+
+
+def _digest_of(root: Path, record: VolumeBackup) -> str:
+    """Read the files below `root`, and return their digest in the format of a backup."""
+    if record.is_paged:
+        return pages.digest_of_entries(read_entries(root))
+    listing = list_files(root, {}, large=read_large if record.is_blockwise else None)
+    return listing.summary(has_large_files=record.is_blockwise).digest
 
 
 def _check_room(what: str, needed_bytes: int, directory: Path) -> None:

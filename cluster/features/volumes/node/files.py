@@ -136,9 +136,14 @@ def remove_devices(root: Path) -> None:
 
 def is_left_out(status: os.stat_result) -> bool:
     """Whether transfers skip a file: a socket, or a device that is not a common one."""
-    is_device = stat.S_ISBLK(status.st_mode) or stat.S_ISCHR(status.st_mode)
-    is_common = stat.S_ISCHR(status.st_mode) and status.st_rdev in _COMMON_DEVICES
-    return stat.S_ISSOCK(status.st_mode) or (is_device and not is_common)
+    return is_left_out_kind(status.st_mode, status.st_rdev)
+
+
+def is_left_out_kind(mode: int, device: int) -> bool:
+    """Whether a file with this mode and number of a device `is_left_out`."""
+    is_device = stat.S_ISBLK(mode) or stat.S_ISCHR(mode)
+    is_common = stat.S_ISCHR(mode) and device in _COMMON_DEVICES
+    return stat.S_ISSOCK(mode) or (is_device and not is_common)
 
 
 def _files(root: Path, *, raises_errors: bool) -> Iterator[os.DirEntry[str]]:
