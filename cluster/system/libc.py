@@ -41,6 +41,7 @@ _FSCONFIG_CMD_CREATE: Final = 6
 _OPENAT2: Final = 437  # of Linux 5.6
 _RESOLVE_IN_ROOT: Final = 0x10
 
+_FAN_MARK_ADD: Final = 1
 _MLOCK_ONFAULT: Final = 1
 _CLOEXEC: Final = 1  # the same for fsopen, fsmount and memfd_create
 _AT_FDCWD: Final = -100
@@ -154,6 +155,21 @@ def file_system_type(descriptor: int) -> int:
     facts = (ctypes.c_long * _STATFS_WORDS)()
     _checked(_library.fstatfs(descriptor, facts))
     return int(facts[0])
+
+
+def fanotify_init(flags: int) -> int:
+    """Return the descriptor of a new group of fanotify(7), from which its events are read."""
+    return _checked(_library.fanotify_init(flags, os.O_RDONLY))
+
+
+def fanotify_mark(group: int, mask: int, directory: int) -> None:
+    """Have a group get the events of an open directory that `mask` names."""
+    _checked(_library.fanotify_mark(group, _FAN_MARK_ADD, ctypes.c_uint64(mask), directory, None))
+
+
+def open_by_handle(mount: int, handle: bytes) -> int:
+    """Return an `O_PATH` descriptor for a `struct file_handle`; `mount` is a file on its disk."""
+    return _checked(_library.open_by_handle_at(mount, handle, os.O_PATH | os.O_CLOEXEC))
 
 
 def memfd_create(name: str) -> int:

@@ -137,9 +137,13 @@ class SaveKeys(NodeStep, frozen=True, kw_only=True, tag="save the keys of"):
 
 
 class KeepMirror(TransferStep, frozen=True, kw_only=True, tag="mirror"):
-    """Keeps a mirror of the volume until the request ends; for a move, it records changes."""
+    """Keeps a mirror of the volume until the request ends; for a move, it records changes.
+
+    If the step `borrows`, it takes the mirror that backups keep, if there is one.
+    """
 
     is_move: bool = False
+    borrows: bool = False
 
 
 class Freeze(GroupStep, frozen=True, kw_only=True, tag="freeze"):

@@ -161,7 +161,7 @@ class VolumeTransfers:
                 otherwise = f"the containers are {options.when} until all data is read"
                 await self._check_mirror(node, await self.measure(node, names), otherwise)
                 for name in names:
-                    mirror = steps.KeepMirror(volume=name, transfer_id=transfer_id)
+                    mirror = steps.KeepMirror(volume=name, transfer_id=transfer_id, borrows=True)
                     await stack.enter_async_context(self._requests.begun(node, mirror))
                 await write(b"")
                 began_s = self._clock.monotonic_s()
@@ -318,7 +318,9 @@ class VolumeTransfers:
             )
             await begun.enter_async_context(self._requests.begun(move.target, create))
             if is_mirrored:
-                mirror = steps.KeepMirror(volume=part.name, transfer_id=transfer_id, is_move=True)
+                mirror = steps.KeepMirror(
+                    volume=part.name, transfer_id=transfer_id, is_move=True, borrows=True
+                )
                 await begun.enter_async_context(self._requests.begun(part.source, mirror))
 
     async def _copy_while_running(

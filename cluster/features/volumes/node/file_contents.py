@@ -1,8 +1,8 @@
 """Makes the content of a file in a mirror equal to that of its original, and notes what it changes.
 
-`mirror` decides which files need this. They are worked on in *sections*, several at a time. On XFS
-the parts that `extents` finds are cloned. Otherwise both files are read, and the blocks that differ
-are written.
+`mirror_walk` decides which files need this. They are worked on in *sections*, several at a time. On
+XFS the parts that `extents` finds are cloned. Otherwise both files are read, and the blocks that
+differ are written.
 """
 
 import fcntl
@@ -10,11 +10,13 @@ import os
 import struct
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractContextManager
 from functools import partial
 from typing import Final
 
 from cluster.features.volumes.node import extents, files
 from cluster.features.volumes.node.blocks import Blocks, joined
+from cluster.system.durable_files import closing_descriptor
 
 SECTION_BYTES: Final = 64 * 1024 * 1024
 """A clone blocks the writers of its original, so no more than this is cloned at once."""
@@ -149,6 +151,12 @@ def clone(original: int, copy: int) -> bool:
     except OSError:
         return False
     return True
+
+
+def opened(path: bytes, flags: int, directory: int | None = None) -> AbstractContextManager[int]:
+    """Open a file that may have become a link or a pipe; its context closes it."""
+    file = os.open(path, flags | os.O_NOFOLLOW | os.O_NONBLOCK, 0o600, dir_fd=directory)
+    return closing_descriptor(file)
 
 
 def write_all(file: int, data: memoryview, offset: int) -> None:

@@ -1,48 +1,36 @@
 """Keeps a mirror of a volume, a local snapshot on the same disk, and updates it quickly.
 
 A step updates the mirror while containers run, and once more while they are paused or stopped. In
-that last update the volume is *quiet* (nothing writes to it), so the mirror is consistent. An
-update finds the files that may have changed, and `file_contents` clones or writes their changes.
+that last update the volume is *quiet* (nothing writes to it), so the mirror is consistent.
+`mirror_walk` finds the entries that may have changed, and `mirror_entries` copies them.
 
 A backup asks the mirror which blocks have changed since the last one. For a move it notes the
-blocks of each update, and `apply_patches` writes them into the data on the target node. rsync does
-all the rest, but would read each such file three times more to find them.
+blocks of each update (`mirror_patches`).
 
 A record of deliveries that lies beside the volume is a file of its mirror (`delivery_records`).
 """
 
 import contextlib
-import errno
 import os
-import re
-import stat
 import tempfile
 from collections.abc import Iterator
-from contextlib import AbstractContextManager
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
 from threading import Event, Lock
 from typing import Final
 
-import msgspec
-
 from cluster.engine.delivery_records import record_to_carry
 from cluster.engine.directory_trees import remove_tree
 from cluster.engine.volume_directory import mark_of
-from cluster.errors import RUN_AGAIN, DiskFull, FailedPrecondition, Unavailable
-from cluster.features.volumes.node import extents, files
-from cluster.features.volumes.node.blocks import Blocks, joined
+from cluster.errors import RUN_AGAIN, Unavailable
+from cluster.features.volumes.node.blocks import Blocks
 from cluster.features.volumes.node.confinement import check_mounts, closed_directory, path_of
-from cluster.features.volumes.node.file_contents import FileUpdate, Maps, clone, write_all
+from cluster.features.volumes.node.file_contents import clone
+from cluster.features.volumes.node.mirror_entries import REMOVED, Entries, Manner
+from cluster.features.volumes.node.mirror_memory import Memory
+from cluster.features.volumes.node.mirror_patches import Changes, encode_patches
+from cluster.features.volumes.node.mirror_walk import Trail, Walk
 from cluster.model.units import SECOND_NS
-from cluster.system.durable_files import closing_descriptor
-from stack.engine_api.volume_markers import RECORD_FILE
-
-_CHUNK_BYTES: Final = 1024 * 1024
-_STAT_BLOCK_BYTES: Final = 512
-
-LARGE_BYTES: Final = 1024 * 1024
-"""A smaller file is cloned whole, and is not followed when it is renamed."""
 
 SLOW_READING_BYTES: Final = 256 * 1024 * 1024
 """Comparing so much takes a tenth of a second or more."""
@@ -53,67 +41,22 @@ RECENT_NS: Final = 5 * SECOND_NS
 Times of files are coarse, and a write sets them before its data is there.
 """
 
-MAX_CHANGED_NAMES: Final = 100_000
-"""More changed names are not kept: a walk through the mirror costs little beside so many copies."""
-
-_CHANGED_MEANWHILE: Final = frozenset(
-    {errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.EINVAL, errno.ENODATA, errno.ENXIO}
-    | {errno.EACCES, errno.EAGAIN, errno.ESTALE}  # a device, a file lease, a removed directory
-    | {errno.EPERM, errno.EOPNOTSUPP}  # attributes of a file of another kind
-)
-_SHARED_MAPPING: Final = re.compile(rb"^\S+ .w.s \S+ \S+ (\d+) ", re.MULTILINE)
-_REMOVED: Final = -1
-_RECORD: Final = os.fsencode(RECORD_FILE)
+_KEYS: Final = "keys"
+"""Beside the mirror's files, between two transfers: its `Memory`, for the next process."""
 
 
-class Patch(msgspec.Struct, array_like=True, frozen=True):
-    """New data for a file by offset, with its new size and time.
+class Transfer:
+    """What the updates for one backup, save or move share; once it `is_over`, they stop."""
 
-    A patch with `former` renames the file of that name to `name`. Any other patch without a size
-    removes the file.
-    """
-
-    name: bytes
-    size: int = _REMOVED
-    mtime_ns: int = 0
-    blocks: list[tuple[int, bytes]] = []
-    former: bytes = b""
+    def __init__(self, trail: Trail, *, is_move: bool, notes_changes: bool) -> None:
+        self.trail = trail
+        self.is_move = is_move
+        self.notes_changes = notes_changes
+        self.is_over = False
 
 
-class _Memory:
-    """What the updates of a mirror pass on to the next one. Files go by their inode in the mirror.
-
-    Attributes:
-        unchanged: a hash for each file that need not be looked at: volumes may have millions.
-        maps: those of the large files on XFS that the last update has looked at.
-        written: the blocks that have changed since `Mirror.take_changes`, or None for a file that
-            may differ anywhere. Nothing is noted until that is first called.
-        names: those that have changed since `Mirror.take_changed_names`; None if any may have.
-    """
-
-    def __init__(self) -> None:
-        self.unchanged: set[int] = set()
-        self.maps: dict[int, Maps] = {}
-        self.written: dict[int, Blocks | None] | None = None
-        self.names: set[bytes] | None = None
-
-    def note_name(self, name: bytes) -> None:
-        """Add to the names that have changed."""
-        if self.names is None:
-            return
-        self.names.update((name, name.rpartition(b"/")[0] or name))
-        if len(self.names) > MAX_CHANGED_NAMES:
-            self.names = None
-
-    def note(self, inode: int, blocks: Blocks | None) -> None:
-        """Add to the blocks of a file that have changed."""
-        if self.written is None:
-            return
-        before = self.written.get(inode, [])
-        if before is None or blocks is None:
-            self.written[inode] = None
-        else:
-            self.written[inode] = joined(before + blocks)
+class _Ended(Unavailable):
+    """Stops an update between two steps, so that all known keys stay true."""
 
 
 class Mirror:
@@ -128,20 +71,45 @@ class Mirror:
     """
 
     def __init__(self, root: Path, directory: Path, *, notes_changes: bool) -> None:
-        """Mirror the volume in `root` in `directory` beside it; nothing is done yet."""
+        """Mirror the volume in `root` in `directory` beside it, which may have a mirror already."""
+        self.directory = directory
         self.files = directory / "files"
         self.mark = mark_of(root)
         self.has_mostly_compared = False
         self.is_settled = False
         self.is_unchanged = False
         self._root = root
-        self._directory = directory
-        self._notes_changes = notes_changes
-        self._memory = _Memory()
-        self._changes: dict[bytes, Blocks | None] = {}
-        self._renames: list[Patch] = []
+        self._transfer = self._without_watch(is_move=notes_changes)
+        self._memory = Memory()
+        self._is_loaded = False
+        self._changes = Changes([], {})
         self._busy = Lock()
         self._is_removed = Event()
+
+    @property
+    def has_lost_track(self) -> bool:
+        """Whether the next update walks through the whole volume, which spares later ones that."""
+        return self._transfer.trail.is_lost
+
+    def begin_transfer(self, *, is_move: bool) -> Transfer:
+        """Let only the next update walk through the whole volume; this does not block.
+
+        For a move, the updates after that one note their changes: the target has no files before.
+        """
+        trail = Trail(self._root.parent.name, is_refused=False)
+        self._transfer = Transfer(trail, is_move=is_move, notes_changes=False)
+        return self._transfer
+
+    def end_transfer(self, transfer: Transfer) -> None:
+        """End an update that runs, and store what a later process needs to trust the mirror."""
+        transfer.is_over = True
+        with self._busy:
+            transfer.trail.end()
+            if self._transfer is transfer:
+                self._transfer = self._without_watch(is_move=False)
+            if self._is_loaded and not self._is_removed.is_set():
+                with contextlib.suppress(OSError):  # that process compares all files then
+                    self._memory.store(self.directory / _KEYS)
 
     def update(self, *, is_quiet: bool) -> None:
         """Make the mirror equal to the volume.
@@ -150,38 +118,24 @@ class Mirror:
 
         Raises:
             FailedPrecondition: the disk has no room, or something is mounted in the volume.
-            Unavailable: the mirror was removed meanwhile.
+            Unavailable: the transfer has ended meanwhile.
             OSError: a file cannot be read or written.
         """
+        transfer = self._transfer
         with self._busy:
-            _check_not_removed(self._is_removed)
+            self._check_wanted(transfer)
             check_mounts(self._root)
-            self._directory.mkdir(mode=0o700, exist_ok=True)
-            if not self.files.exists():
-                self._memory.unchanged = set()
-                self._memory.names = None
-                self.files.mkdir()
-            before = self._root.stat()
-            known = self._memory.unchanged
-            with _closed_paths(self._root, self._directory) as (volume, directory):
-                update = _Update(volume, directory, self._memory, self._is_removed)
-                if record := record_to_carry(self._root):
-                    update.add_record(record.name)
-                update.run(
-                    is_quiet=is_quiet,
-                    notes_changes=self._notes_changes,
-                    can_clone=can_clone(self._root),
-                )
-            if not os.path.samestat(before, self._root.stat()):
-                raise Unavailable("the volume was replaced meanwhile", RUN_AGAIN)
-            self.is_settled = update.is_settled
-            self.is_unchanged = update.is_settled and update.unchanged == known
-            self._memory.unchanged = update.unchanged
-            self._memory.maps = update.maps
-            least_bytes = max(update.spared_bytes, SLOW_READING_BYTES)
-            self.has_mostly_compared = update.repeated_bytes > least_bytes
-            self._changes = update.changes
-            self._renames = update.renames
+            self._prepare(transfer)
+            try:
+                self._update(transfer, is_quiet=is_quiet)
+            except BaseException as error:
+                if not isinstance(error, _Ended):
+                    self._memory.distrust()
+                transfer.trail.drop()
+                raise
+            if is_quiet:  # it has not looked for open files, nor watched new directories
+                transfer.trail.drop()
+            transfer.notes_changes = transfer.is_move
 
     def take_changes(self) -> dict[int, Blocks]:
         """Return where files of the mirror may differ from the last call, by their inode.
@@ -194,90 +148,82 @@ class Mirror:
             self._memory.written = {}
         return {inode: blocks for inode, blocks in written.items() if blocks is not None}
 
-    def take_changed_names(self) -> set[bytes] | None:
-        """Return the names in the mirror that may differ from the last call; None if any may.
-
-        Names look like ``./a/b``, and the top is ``.``. Each stands for the entry itself, which may
-        be new, changed or gone, and comes with the name of its directory. All entries below a new
-        directory are named, but not those below a directory that is gone. If a file with several
-        hard links changes, or gains or loses a link, all of its names are there.
-        """
-        with self._busy:
-            names = self._memory.names
-            self._memory.names = set()
-        return names
-
     def tidy(self) -> None:
         """Delete the directories that updates have only moved out of the mirror, to save time."""
         with self._busy:
-            remove_tree(self._directory / "removed")
+            if (self.directory / REMOVED).exists():
+                remove_tree(self.directory / REMOVED)
 
     def patches(self) -> Iterator[bytes]:
         """Yield what the last update did to files that the mirror had, for `apply_patches`."""
-        batch: list[Patch] = []
-        size = 0
-        for patch in self._patches():
-            batch.append(patch)
-            size += len(patch.name) + sum(len(data) for _, data in patch.blocks)
-            if size >= _CHUNK_BYTES:
-                yield msgspec.msgpack.encode(batch)
-                batch = []
-                size = 0
-        if batch:
-            yield msgspec.msgpack.encode(batch)
-
-    def _patches(self) -> Iterator[Patch]:
-        yield from self._renames
-        for name, blocks in self._changes.items():
-            if blocks is None:
-                yield Patch(name)
-                continue
-            with (self.files / os.fsdecode(name)).open("rb", buffering=0) as file:
-                status = os.fstat(file.fileno())
-                facts = (name, status.st_size, status.st_mtime_ns)
-                part: list[tuple[int, bytes]] = []
-                size = 0
-                for offset, length in blocks:
-                    if size + length > _CHUNK_BYTES:
-                        yield Patch(*facts, part)
-                        part = []
-                        size = 0
-                    part.append((offset, os.pread(file.fileno(), length, offset)))
-                    size += length
-                yield Patch(*facts, part)
+        return encode_patches(self.files, self._changes)
 
     def remove(self) -> None:
         """End an update that runs, and remove the mirror."""
         self._is_removed.set()
         with self._busy:
-            remove_tree(self._directory)
+            self._transfer.trail.end()
+            remove_mirror(self.directory)
+
+    @cached_property
+    def _can_clone(self) -> bool:
+        return can_clone(self._root)
+
+    def _without_watch(self, *, is_move: bool) -> Transfer:
+        trail = Trail(self._root.parent.name, is_refused=True)
+        return Transfer(trail, is_move=is_move, notes_changes=is_move)
+
+    def _check_wanted(self, transfer: Transfer) -> None:
+        if transfer.is_over or self._is_removed.is_set():
+            raise _Ended("the transfer has ended")
+
+    def _prepare(self, transfer: Transfer) -> None:
+        self.directory.mkdir(mode=0o700, exist_ok=True)
+        if not self._is_loaded:
+            self._is_loaded = True
+            self._memory.load(self.directory / _KEYS)
+        # If the process dies within the update, the next one finds no keys and compares all files.
+        (self.directory / _KEYS).unlink(missing_ok=True)
+        if not self.files.exists():
+            self._memory.distrust()
+            transfer.trail.drop()
+            self.files.mkdir()
+
+    def _update(self, transfer: Transfer, *, is_quiet: bool) -> None:
+        os.utime(self.directory)  # reads the time from the file system's clock
+        manner = Manner(
+            is_quiet=is_quiet,
+            # After the last update, no time is spent on the next one.
+            recent_ns=0 if is_quiet else self.directory.stat().st_mtime_ns - RECENT_NS,
+            can_clone=self._can_clone,
+            is_move=transfer.is_move,
+            notes_changes=transfer.notes_changes,
+        )
+        before = self._root.stat()
+        with _closed_paths(self._root, self.directory) as (volume, directory):
+            record = None
+            if beside := record_to_carry(self._root):
+                record = os.path.dirname(directory) + b"/" + os.fsencode(beside.name)  # noqa: PTH120
+            entries = Entries(
+                directory, self._memory, manner, partial(self._check_wanted, transfer)
+            )
+            walk = Walk(volume, entries, self._memory, transfer.trail, record)
+            walk.run()
+            entries.finish(volume)
+        if not os.path.samestat(before, self._root.stat()):
+            raise Unavailable("the volume was replaced meanwhile", RUN_AGAIN)
+        self.is_settled = walk.is_settled
+        self.is_unchanged = walk.is_settled and not walk.has_found_changes
+        least_bytes = max(entries.spared_bytes, SLOW_READING_BYTES)
+        self.has_mostly_compared = entries.repeated_bytes > least_bytes
+        self._changes = entries.changes
 
 
-def apply_patches(directory: int, batch: bytes) -> None:
-    """Change the files in a `closed_directory` as `Mirror.patches` of another node says.
-
-    Raises:
-        FailedPrecondition: these are no patches.
-        OSError: a file is missing or cannot be written.
-    """
-    try:
-        for patch in msgspec.msgpack.decode(batch, type=list[Patch]):
-            name = b"./" + patch.name
-            if b".." in (*name.split(b"/"), *patch.former.split(b"/")):
-                raise ValueError("a name leads upwards")
-            if patch.former:
-                os.rename(b"./" + patch.former, name, src_dir_fd=directory, dst_dir_fd=directory)
-                continue
-            if patch.size == _REMOVED:
-                os.unlink(name, dir_fd=directory)
-                continue
-            with _opened(name, os.O_WRONLY, directory) as file:
-                os.ftruncate(file, patch.size)
-                for offset, data in patch.blocks:
-                    write_all(file, memoryview(data), offset)
-                os.utime(file, ns=(patch.mtime_ns, patch.mtime_ns))
-    except (ValueError, OverflowError, msgspec.DecodeError) as error:
-        raise FailedPrecondition(f"the changes of the volume are damaged: {error}") from None
+def remove_mirror(directory: Path) -> None:
+    """Remove a mirror's directory; the keys go first, as the process may die halfway."""
+    with contextlib.suppress(OSError):
+        (directory / _KEYS).unlink()
+    remove_tree(directory)
 
 
 def can_clone(root: Path) -> bool:
@@ -292,296 +238,6 @@ def can_clone(root: Path) -> bool:
     return False
 
 
-class _Update:
-    """One walk over a volume, which changes the mirror where it differs."""
-
-    def __init__(self, volume: bytes, directory: bytes, memory: _Memory, is_removed: Event) -> None:
-        self.unchanged: set[int] = set()
-        self.maps: dict[int, Maps] = {}
-        self.is_settled = True
-        self.repeated_bytes = 0
-        self.spared_bytes = 0
-        self.changes: dict[bytes, Blocks | None] = {}  # None: there is a new file in its place
-        self.renames: list[Patch] = []
-        self._volume = volume + b"/"
-        self._mirror = directory + b"/files/"
-        self._directory = Path(os.fsdecode(directory))
-        self._memory = memory
-        self._known = memory.unchanged
-        self._known_maps = memory.maps
-        memory.unchanged = set()  # after a failed update, no file may be trusted
-        memory.maps = {}
-        self._is_removed = is_removed
-        self._linked: dict[int, bytes] = {}
-        self._cloned_in_parts: list[bytes] = []
-        os.utime(directory)  # reads the time from the file system's clock
-        self._recent_ns = self._directory.stat().st_mtime_ns - RECENT_NS
-        self._mapped: set[int] = set()
-        self._is_quiet = False
-        self._notes_changes = False
-        self._can_clone = False
-        self._beside: dict[bytes, bytes] = {}  # by name in the mirror, paths outside the volume
-
-    def add_record(self, name: str) -> None:
-        """Mirror the record of deliveries that has this name beside the volume."""
-        self._beside[b"./" + _RECORD] = os.fsencode(self._directory.with_name(name))
-
-    def run(self, *, is_quiet: bool, notes_changes: bool, can_clone: bool) -> None:
-        self._is_quiet = is_quiet
-        self._notes_changes = notes_changes
-        self._can_clone = can_clone
-        if is_quiet:  # the last update: no time is spent on the next one
-            self._recent_ns = 0
-        else:
-            self._mapped = _mapped_inodes()
-        waiting = [b"."]
-        while waiting:
-            try:
-                self._update_directory(waiting.pop(), waiting)
-            except OSError as error:
-                self._raise_unless_concurrent_change(error)
-        if not is_quiet:
-            self._flush_cloned()
-
-    def _flush_cloned(self) -> None:
-        """Write out what containers have changed meanwhile, or the pause would wait for it."""
-        for name in self._cloned_in_parts:
-            with contextlib.suppress(OSError), _opened(self._source(name), os.O_RDONLY) as file:
-                extents.flush(file)
-
-    def _raise_unless_concurrent_change(self, error: OSError) -> None:
-        """Ignore an error that a running container may have caused, and raise any other."""
-        self.is_settled = False
-        if error.errno == errno.ENAMETOOLONG:
-            raise FailedPrecondition(
-                "a path in the volume is longer than 4,096 bytes: remove it, or save the volume"
-                " with --no-mirror"
-            )
-        if self._is_quiet or error.errno not in _CHANGED_MEANWHILE:
-            raise error
-
-    def _update_directory(self, name: bytes, waiting: list[bytes]) -> None:
-        """Update the entries of a directory, and append its subdirectories to `waiting`."""
-        _check_not_removed(self._is_removed)
-        names = os.listdir(self._volume + name)  # noqa: PTH208 - names are bytes
-        if name == b"." and self._beside and _RECORD not in names:
-            names.append(_RECORD)
-        mirrored = set(os.listdir(self._mirror + name))  # noqa: PTH208
-        if gone := [name + b"/" + one for one in mirrored.difference(names)]:
-            self._follow_renames(gone, (name + b"/" + one for one in names if one not in mirrored))
-            for one in gone:
-                self._remove(one)
-        for one in names:
-            try:
-                self._update_entry(name + b"/" + one, waiting)
-            except OSError as error:
-                self._raise_unless_concurrent_change(error)
-        status = os.lstat(self._volume + name)
-        if stat.S_ISDIR(status.st_mode):
-            self._set_attributes(name, status)
-        self._remember(_key(name, status), status)
-
-    def _follow_renames(self, gone: list[bytes], new: Iterator[bytes]) -> None:
-        """Rename large files of a directory that look renamed, such as the logs of a database.
-
-        They are compared afterwards, so a wrong guess costs nothing.
-        """
-        large: dict[tuple[int, int], list[bytes]] = {}
-        for name in gone:
-            mirrored = os.lstat(self._mirror + name)
-            if stat.S_ISREG(mirrored.st_mode) and mirrored.st_size >= LARGE_BYTES:
-                large.setdefault((mirrored.st_size, mirrored.st_mtime_ns), []).append(name)
-        for name in new if large else ():
-            try:
-                status = os.lstat(self._source(name))
-            except FileNotFoundError:
-                continue
-            if alike := large.get((status.st_size, status.st_mtime_ns)):
-                former = alike.pop()
-                os.rename(self._mirror + former, self._mirror + name)  # noqa: PTH104
-                self._memory.note_name(name)
-                self._memory.note_name(former)
-                self.renames.append(Patch(name, former=former))
-
-    def _update_entry(self, name: bytes, waiting: list[bytes]) -> None:
-        """Update one entry of the mirror; a directory is created and appended to `waiting`."""
-        status = os.lstat(self._source(name))
-        if stat.S_ISDIR(status.st_mode):
-            mirrored = self._status(name)
-            if mirrored is None or not stat.S_ISDIR(mirrored.st_mode):
-                self._remove(name)
-                self._memory.note_name(name)
-                os.mkdir(self._mirror + name, 0o700)  # noqa: PTH102
-            waiting.append(name)
-            return
-        if files.is_left_out(status):
-            self._remove(name)
-            return
-        if status.st_nlink > 1 and status.st_ino in self._linked:
-            first = self._mirror + self._linked[status.st_ino]
-            mirrored = self._status(name)
-            if mirrored is None or not os.path.samestat(mirrored, os.lstat(first)):
-                self._remove(name, is_replaced=True)
-                self._memory.note_name(name)
-                os.link(first, self._mirror + name, follow_symlinks=False)
-            return
-        key = _key(name, status)
-        if key not in self._known:
-            self._copy(name, status)
-        self._remember(key, status)
-        if status.st_nlink > 1:
-            self._linked[status.st_ino] = name
-
-    def _remember(self, key: int, status: os.stat_result) -> None:
-        """Note a file or directory as unchanged, unless its times may hide a write."""
-        is_mapped = stat.S_ISREG(status.st_mode) and status.st_ino in self._mapped
-        if key in self._known or (status.st_ctime_ns < self._recent_ns and not is_mapped):
-            self.unchanged.add(key)
-        if is_mapped or key not in self.unchanged:
-            self.is_settled = False
-
-    def _copy(self, name: bytes, status: os.stat_result) -> None:
-        """Make the mirror's file, link or device equal to the volume's, with its attributes."""
-        _check_not_removed(self._is_removed)
-        self._memory.note_name(name)
-        source = self._source(name)
-        target = self._mirror + name
-        mirrored = self._status(name)
-        is_file = stat.S_ISREG(status.st_mode)
-        is_new = mirrored is None or not (
-            is_file and stat.S_ISREG(mirrored.st_mode) and mirrored.st_nlink == 1
-        )
-        if is_new and mirrored is not None:
-            self._remove(name, is_replaced=True)
-        if stat.S_ISLNK(status.st_mode):
-            os.symlink(os.readlink(source), target)  # noqa: PTH115, PTH211
-        elif not is_file:
-            os.mknod(target, status.st_mode, status.st_rdev)
-        else:
-            # With fs.protected_regular, O_CREAT fails on others' files in a sticky directory.
-            creation = os.O_CREAT | os.O_EXCL if is_new else 0
-            with (
-                _opened(source, os.O_RDONLY | os.O_NOATIME) as original,
-                _opened(target, os.O_RDWR | creation) as copy,
-            ):
-                if is_new:  # it may have the inode of a file that was removed
-                    self._forget(copy)
-                opened = os.fstat(original)  # ext4 reuses the number of an inode at once
-                if not (os.path.samestat(status, opened) and stat.S_ISREG(opened.st_mode)):
-                    raise FileNotFoundError(errno.ENOENT, "replaced meanwhile", source)
-                self._copy_content(name, original, copy, status.st_size, is_new=is_new)
-        self._set_attributes(name, status)
-
-    def _copy_content(
-        self, name: bytes, original: int, copy: int, size: int, *, is_new: bool
-    ) -> None:
-        """Give an open file of the mirror the content of its original, in the cheapest way."""
-        written: Blocks = []
-        is_patched = self._notes_changes and not is_new
-        if is_patched:
-            self.changes[name] = written
-        clones = self._can_clone and not is_patched
-        clones_parts = clones and size >= LARGE_BYTES and extents.is_on_xfs(copy)
-        if clones and not clones_parts:
-            self._forget(copy)
-            os.ftruncate(copy, 0)
-            if clone(original, copy):
-                return
-        inode = os.fstat(copy).st_ino
-        self._resize(copy, size)
-        check_wanted = partial(_check_not_removed, self._is_removed)
-        update = FileUpdate(original, copy, written, check_wanted, self._check_room)
-        try:
-            if clones_parts:
-                known = self._known_maps.pop(inode, {})
-                self.maps[inode] = update.clone_differences(known, is_last=self._is_quiet)
-                self._cloned_in_parts.append(name)
-            else:
-                is_live_move = self._notes_changes and not self._is_quiet
-                update.write_differences(is_new=is_new, syncs=is_live_move)
-                self._count_reading(original, written)
-        finally:
-            self._memory.note(inode, written)
-
-    def _count_reading(self, original: int, written: Blocks) -> None:
-        """Count how much of the work on a file the next update must repeat, or is spared."""
-        status = os.fstat(original)
-        read_bytes = status.st_blocks * _STAT_BLOCK_BYTES
-        spared_bytes = read_bytes
-        if status.st_ctime_ns >= self._recent_ns or status.st_ino in self._mapped:
-            spared_bytes = min(read_bytes, sum(length for _, length in written))
-        self.spared_bytes += spared_bytes
-        self.repeated_bytes += read_bytes - spared_bytes
-
-    def _resize(self, copy: int, size: int) -> None:
-        before = os.fstat(copy)
-        if before.st_size == size:
-            return
-        shorter, longer = sorted((before.st_size, size))
-        self._memory.note(before.st_ino, [(shorter, longer - shorter)])
-        self._known_maps.pop(before.st_ino, None)
-        os.ftruncate(copy, size)
-
-    def _forget(self, copy: int) -> None:
-        """Note that nothing is known about the content of an open file of the mirror."""
-        inode = os.fstat(copy).st_ino
-        self._memory.note(inode, None)
-        self._known_maps.pop(inode, None)
-        self.maps.pop(inode, None)
-
-    def _check_room(self) -> None:
-        if not files.room_at(self._directory):
-            raise DiskFull(
-                "the disk has no room for a mirror of the volume",
-                "free disk space, or use --no-mirror",
-            )
-
-    def _set_attributes(self, name: bytes, status: os.stat_result) -> None:
-        source = self._source(name)
-        target = self._mirror + name
-        mirrored = os.lstat(target)
-        is_owned = (mirrored.st_uid, mirrored.st_gid) == (status.st_uid, status.st_gid)
-        if not is_owned:  # first, as it removes capabilities and the set-user-ID bit
-            os.lchown(target, status.st_uid, status.st_gid)
-        wanted = _extended_attributes(source)
-        present = _extended_attributes(target)
-        for key in present.keys() - wanted.keys():
-            os.removexattr(target, key, follow_symlinks=False)
-        for key, value in wanted.items() - present.items():
-            os.setxattr(target, key, value, follow_symlinks=False)
-        is_same = is_owned and wanted == present and mirrored.st_mode == status.st_mode
-        if not is_same or mirrored.st_mtime_ns != status.st_mtime_ns:
-            self._memory.note_name(name)
-        if not (is_same or stat.S_ISLNK(status.st_mode)):
-            os.chmod(target, stat.S_IMODE(status.st_mode))  # noqa: PTH101
-        if mirrored.st_mtime_ns != status.st_mtime_ns:
-            os.utime(target, ns=(status.st_atime_ns, status.st_mtime_ns), follow_symlinks=False)
-
-    def _source(self, name: bytes) -> bytes:
-        """Return the path of what the mirror is to have under a name."""
-        return self._beside.get(name) or self._volume + name
-
-    def _status(self, name: bytes) -> os.stat_result | None:
-        """Return the status of what the mirror has under a name."""
-        try:
-            return os.lstat(self._mirror + name)
-        except FileNotFoundError:
-            return None
-
-    def _remove(self, name: bytes, *, is_replaced: bool = False) -> None:
-        mirrored = self._status(name)
-        if mirrored is None:
-            return
-        self._memory.note_name(name)
-        if stat.S_ISDIR(mirrored.st_mode):  # `Mirror.tidy` deletes it after the pause
-            (self._directory / "removed").mkdir(exist_ok=True)
-            os.rename(self._mirror + name, self._directory / f"removed/{mirrored.st_ino}")  # noqa: PTH104
-            return
-        os.unlink(self._mirror + name)  # noqa: PTH108
-        if is_replaced and self._notes_changes:  # rsync might take the new file for the old one
-            self.changes[name] = None
-
-
 @contextlib.contextmanager
 def _closed_paths(root: Path, directory: Path) -> Iterator[tuple[bytes, bytes]]:
     """Yield closed paths of a volume and of a directory beside it.
@@ -593,33 +249,3 @@ def _closed_paths(root: Path, directory: Path) -> Iterator[tuple[bytes, bytes]]:
         if not os.path.samestat(os.lstat(volume), root.stat()):  # a disk or a link is there
             volume = path_of(stack.enter_context(closed_directory(root)))
         yield os.fsencode(volume), os.fsencode(f"{path_of(parent)}/{directory.name}")
-
-
-def _key(name: bytes, status: os.stat_result) -> int:
-    return hash((name, status.st_ino, status.st_ctime_ns, status.st_mtime_ns, status.st_size))
-
-
-def _check_not_removed(is_removed: Event) -> None:
-    if is_removed.is_set():
-        raise Unavailable("the transfer has ended")
-
-
-def _mapped_inodes() -> set[int]:
-    """Return the files that processes can write to through memory, which sets no new time."""
-    found: set[int] = set()
-    # A pattern that included "maps" would look the file up, and raise for a process that is ending.
-    for process in Path("/proc").glob("[0-9]*"):
-        with contextlib.suppress(OSError):  # the process has ended
-            maps = (process / "maps").read_bytes()
-            found.update(map(int, _SHARED_MAPPING.findall(maps)))
-    return found
-
-
-def _extended_attributes(path: bytes) -> dict[str, bytes]:
-    names = os.listxattr(path, follow_symlinks=False)
-    return {name: os.getxattr(path, name, follow_symlinks=False) for name in names}
-
-
-def _opened(path: bytes, flags: int, directory: int | None = None) -> AbstractContextManager[int]:
-    file = os.open(path, flags | os.O_NOFOLLOW | os.O_NONBLOCK, 0o600, dir_fd=directory)
-    return closing_descriptor(file)

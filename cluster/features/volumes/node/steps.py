@@ -48,7 +48,7 @@ from cluster.model.messages.node_step import NodeStep
 from cluster.model.volumes.volume import Measures
 from cluster.runtime.extension_point import ExtensionPoint
 from cluster.runtime.log import log
-from stack.engine_api.volume_markers import MIRROR_PREFIX, STAGED_PREFIX
+from stack.engine_api.volume_markers import STAGED_PREFIX
 
 RETRY_S: Final = 1.0
 
@@ -79,12 +79,12 @@ class VolumeSteps:
         self._is_recovered = asyncio.Event()
         volumes = LocalVolumes(engine)
         self.lasting = LastingMirrors(volumes)
-        self._source = TransferSource(volumes, self.pauses)
+        self._source = TransferSource(volumes, self.pauses, self.lasting)
         target = TransferTarget(engine, volumes, self.pauses, lambda: self.report_change())  # noqa: PLW0108 - it is set later
         # The steps of other modules build on these.
         self.root = volumes.root
         self.top = volumes.top
-        self.remove = volumes.remove
+        self._remove = volumes.remove
         self.mirrors = self._source.mirrors
         self.mirror = self._source.mirror
         self.staged = target.staged
@@ -114,6 +114,7 @@ class VolumeSteps:
                     await cleanup()
                 for volume in filter(has_files, await self._engine.list_volumes()):
                     await in_thread(_recover, data_directory(volume))
+                    await self.lasting.recover(str(volume["Name"]), data_directory(volume))
             except (ClusterError, OSError) as error:
                 log.warning("cannot clean up after transfers", error=str(error))
                 await asyncio.sleep(RETRY_S)
@@ -141,6 +142,11 @@ class VolumeSteps:
         if result is not None:
             await send(msgspec.json.encode(result))
 
+    async def remove(self, volume: str) -> None:
+        """Remove a volume; the engine cannot while an update adds files to its mirror."""
+        await self.lasting.wait_for_rest(volume)
+        await self._remove(volume)
+
     async def _sizes(self, volume: str) -> dict[str, int]:
         """Add up the files of all named volumes, or of one."""
         sizes = {}
@@ -160,13 +166,14 @@ class VolumeSteps:
             for one in await self._engine.list_volumes()
             if one["Name"] in step.volumes and has_files(one)
         }
+        unmirrored = [root for name, root in roots.items() if not self.lasting.get(name)]
         places = [root.parent for root in roots.values()]
         places = places or [Path((await self._engine.info())["DockerRootDir"], "volumes")]
         return await in_thread(
             lambda: Measures(
                 sizes={name: _size(root) for name, root in roots.items()},
                 room_bytes=min(map(room_at, places)),
-                can_clone=all(map(can_clone, roots.values())),
+                can_clone=all(map(can_clone, unmirrored)),
             )
         )
 
@@ -188,5 +195,4 @@ def _size(root: Path) -> int:
 
 def _recover(root: Path) -> None:
     volume_directory.attach_again(root)
-    for prefix in (STAGED_PREFIX, MIRROR_PREFIX):
-        remove_left(root, prefix)
+    remove_left(root, STAGED_PREFIX)

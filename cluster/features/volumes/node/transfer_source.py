@@ -5,6 +5,7 @@ A transfer reads a *mirror*, a local snapshot beside the volume, or else the vol
 
 import time
 from collections.abc import Collection
+from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Final
 
@@ -23,6 +24,7 @@ from cluster.features.volumes.node.handlers import (
     stay,
     streaming,
 )
+from cluster.features.volumes.node.lasting_mirrors import LastingMirrors, using
 from cluster.features.volumes.node.local_volumes import (
     LocalVolumes,
     beside,
@@ -46,7 +48,10 @@ class TransferSource:
         mirrors: those of running transfers, by the ID of the transfer and the volume.
     """
 
-    def __init__(self, volumes: LocalVolumes, pauses: ContainerPauses) -> None:
+    def __init__(
+        self, volumes: LocalVolumes, pauses: ContainerPauses, lasting: LastingMirrors
+    ) -> None:
+        self._lasting = lasting
         self._volumes = volumes
         self._pauses = pauses
         self.mirrors: dict[tuple[str, str], Mirror] = {}
@@ -60,13 +65,21 @@ class TransferSource:
 
     async def _keep_mirror(self, step: steps.KeepMirror, _: Received, send: Send) -> None:
         root = await self._current_data(step.volume)
-        mirror = Mirror(root, beside(root, MIRROR_PREFIX, step), notes_changes=step.is_move)
-        self.mirrors[step.transfer_id, step.volume] = mirror
-        try:
-            await stay(send)
-        finally:
-            del self.mirrors[step.transfer_id, step.volume]
-            await clean_up(mirror.remove)
+        async with AsyncExitStack() as stack:
+            mirror = None
+            if step.borrows:
+                mirror = await stack.enter_async_context(self._lasting.borrowed(step.volume, root))
+            if mirror is None:
+                mirror = Mirror(root, beside(root, MIRROR_PREFIX, step), notes_changes=False)
+                stack.push_async_callback(clean_up, mirror.remove)
+                mirror.begin_transfer(is_move=step.is_move)
+            else:
+                await stack.enter_async_context(using(mirror, is_move=step.is_move))
+            self.mirrors[step.transfer_id, step.volume] = mirror
+            try:
+                await stay(send)
+            finally:
+                del self.mirrors[step.transfer_id, step.volume]
 
     async def _freeze(self, step: steps.Freeze) -> float:
         """Update the mirrors of the volumes, and return for how many seconds containers paused.
@@ -97,6 +110,8 @@ class TransferSource:
                 return 0.0
             if step.pause_s and all(mirror.is_settled for mirror in mirrors):
                 continue  # the next round may prove that
+            if any(mirror.has_lost_track for mirror in mirrors):
+                continue  # or the pause would have to walk through a whole volume
             is_getting_quicker = QUICK_S < took_s < last_s / 2
             if not is_getting_quicker or all(mirror.has_mostly_compared for mirror in mirrors):
                 break

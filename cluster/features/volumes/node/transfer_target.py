@@ -32,7 +32,7 @@ from cluster.features.volumes.node.handlers import (
     watch_room,
 )
 from cluster.features.volumes.node.local_volumes import LocalVolumes, beside, remove_left
-from cluster.features.volumes.node.mirror import apply_patches
+from cluster.features.volumes.node.mirror_patches import apply_patches
 from cluster.features.volumes.node.pending_dumps import place_dump
 from cluster.features.volumes.node.programs import Send, take, unpack
 from cluster.features.volumes.node.transfer_source import compares_content

@@ -17,7 +17,8 @@ from cluster.errors import FailedPrecondition, Unavailable
 from cluster.features.volumes.node import mirror as volume_mirror
 from cluster.features.volumes.node.confinement import closed_directory
 from cluster.features.volumes.node.files import disk_usage
-from cluster.features.volumes.node.mirror import Mirror, Patch, apply_patches, can_clone
+from cluster.features.volumes.node.mirror import Mirror, can_clone
+from cluster.features.volumes.node.mirror_patches import Patch, apply_patches
 from tests.support.root_mark import needs_root
 from tests.support.volume_trees import MIB, access_list, digest, fill
 from tests.unit.cluster.features.volumes.rsync_pair import by_rsync
