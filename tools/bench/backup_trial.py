@@ -26,6 +26,7 @@ from tools.lab.programs import tool
 SOURCE, TARGET = WORKERS
 VOLUME = "shop_data"
 LIMIT_S = 900.0
+PAUSE_LINE = re.compile(r'event="(?:containers paused|no pause needed)".* seconds=([\d.]+)')
 
 _UNLIMITED_MB_PER_S = 10_000
 _SPARE_DISK_BYTES = 8 * 10**9
@@ -34,7 +35,6 @@ _FILES_VANISHED = 3  # restic's exit code, as when PostgreSQL renames a file of 
 _PATIENT_HEARTBEAT = "10s"  # all hosts share one real disk, which a large copy keeps busy
 _CUT_EARLY_S = 0.5
 _LOOK_S = 0.1
-_PAUSE = re.compile(r'event="(?:containers paused|no pause needed)".* seconds=([\d.]+)')
 _START = '[ -s "$$PGDATA/PG_VERSION" ] || cp -a /generated/. "$$PGDATA"'
 
 
@@ -292,7 +292,7 @@ class Trial:
 
     def _pauses_s(self) -> list[float]:
         log = self.lab.host(SOURCE).log("stackd").read_text()
-        return [float(seconds) for seconds in _PAUSE.findall(log)]
+        return [float(seconds) for seconds in PAUSE_LINE.findall(log)]
 
     def _listed(self) -> dict[str, Any]:
         listed: dict[str, Any]

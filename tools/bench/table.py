@@ -22,6 +22,7 @@ COMMANDS = (
     "backups --only failover --sizes 5000 --file-systems ext4 --load 10",
     "backups --only restore --sizes 500 --file-systems ext4 --load 10",
     "backups --only memory --sizes 5000 --file-systems ext4 --load 20",
+    "backups --only files",
     "rollbacks",
     "moves --only postgres --megabytes 500 --rounds 2",
     "migrate",

@@ -6,9 +6,12 @@ restart, and a damaged part of that is made anew. The memory holds only two dige
 """
 
 import contextlib
+import heapq
 import os
+import re
 import stat
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
 from operator import itemgetter
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -25,6 +28,8 @@ from cluster.system.durable_files import closing_descriptor
 
 _BLOCK_BYTES: Final = 512
 _KEY_CHARACTERS: Final = 32
+_UNPACKED_NAMES: Final = 50_000
+_PACKED_NAME: Final = re.compile(rb"[^/]+")
 _READING: Final = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOATIME
 
 _Found = tuple[bytes, os.stat_result, bytes]
@@ -173,8 +178,7 @@ def _walk(root: bytes) -> Iterator[_Found]:
         prefix, names = waiting[-1]
         # It is opened anew after each subdirectory, as a volume may have thousands of levels.
         with closing_descriptor(os.open(root + prefix, os.O_PATH | os.O_DIRECTORY)) as directory:
-            while names:
-                last = names.pop()
+            for last in names:
                 name = prefix + last
                 status = os.lstat(last, dir_fd=directory)
                 if stat.S_ISDIR(status.st_mode):
@@ -189,11 +193,17 @@ def _walk(root: bytes) -> Iterator[_Found]:
                 waiting.pop()
 
 
-def _names_in(directory: bytes) -> list[bytes]:
-    """Return the names in a directory, the first one last."""
-    names = os.listdir(directory)  # noqa: PTH208 - names are bytes
-    names.sort(reverse=True)
-    return names
+def _names_in(directory: bytes) -> Iterator[bytes]:
+    """Return the names in a directory in order; many are packed, as objects would triple them."""
+    packed = []
+    with os.scandir(directory) as entries:
+        while True:
+            names = sorted(entry.name for entry in islice(entries, _UNPACKED_NAMES))
+            if len(names) < _UNPACKED_NAMES:
+                break
+            packed.append(b"/".join(names))
+    runs = ((name[0] for name in _PACKED_NAME.finditer(run)) for run in packed)
+    return heapq.merge(names, *runs) if packed else iter(names)
 
 
 def _read_large(root: bytes, found: Iterable[_Found], large: Large) -> dict[bytes, bytes]:
