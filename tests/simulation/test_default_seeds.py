@@ -6,9 +6,12 @@ from typing import NamedTuple
 import pytest
 from msgspec.structs import replace
 
+from cluster.features.backups.leader.release_backups import ReleaseBackups
 from cluster.features.backups.rules import default_policy, failover, fitting_nodes, lost_volumes
+from stack.deploy.data.volume_backups import AtRisk
 from stack.engine_api.backup_policy import BackupPolicy
 from tests.simulation.data_defaults import (
+    FAILED_RELEASE,
     FORBIDDEN_BACKUP,
     PINNED,
     UNASKED_RESTORE,
@@ -54,6 +57,16 @@ def a_failover_takes_other_data_along(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(failover, "check_target", lambda *_: None)
 
 
+def a_release_needs_its_backup(monkeypatch: pytest.MonkeyPatch) -> None:
+    back_up = ReleaseBackups.back_up
+
+    async def strictly(self, revision, volumes, *others):
+        await back_up(self, revision, volumes._replace(optional=()), *others)
+
+    monkeypatch.setattr(ReleaseBackups, "back_up", strictly)
+    monkeypatch.setattr(AtRisk, "is_asked_for", True)
+
+
 class Bug(NamedTuple):
     """A bug, the invariant that it breaks, and a scenario that shows it."""
 
@@ -66,6 +79,7 @@ class Bug(NamedTuple):
 
 PLAIN: Project = {"db": ("plain",)}
 BUGS = (
+    Bug(a_release_needs_its_backup, FAILED_RELEASE, "break_volume release", PLAIN),
     Bug(the_default_is_hourly, UNPROTECTED, "expect_backups expect_backups", PLAIN),
     Bug(a_pinned_service_trusts_all_nodes, FORBIDDEN_BACKUP, "expect_backups", PLAIN, PINNED),
     Bug(a_file_cannot_decline, FORBIDDEN_BACKUP, "expect_backups", {**PLAIN, "web": ("declined",)}),

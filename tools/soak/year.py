@@ -38,6 +38,9 @@ YEAR_S = 366 * DAY_S
 JUMPS = 30
 """Each jump of the clocks costs a backup and a restore test."""
 
+MIN_JUMPS = 6
+"""A longer jump would pass over the renewal of the nodes' certificates."""
+
 COMPARED_SAMPLES = 3
 PIPELINE = 4
 """The host that builds and deploys; it is no node."""
@@ -324,13 +327,13 @@ def main() -> int:
         "--policy", action="store_true", help="the file has `backups: 1`, on nearly full disks"
     )
     options = parser.parse_args()
-    if options.releases < 2:
-        parser.error(f"--releases: {options.releases} is below the minimum of 2")
+    if options.releases < MIN_JUMPS:
+        parser.error(f"--releases: {options.releases} is below the minimum of {MIN_JUMPS}")
     print(f"Each node shows {'/'.join(Usage._fields)}.")
     with small_servers("year", "10.84.13.0/24") as cluster:
         say = functools.partial(print, flush=True)
         year = Year(cluster, options.megabytes * MIB, say, is_plain=not options.policy)
-        usages = year.run(options.releases, min(JUMPS, options.releases // 2))
+        usages = year.run(options.releases, min(JUMPS, max(MIN_JUMPS, options.releases // 2)))
         if options.releases >= 2 * JUMPS:
             year.check_level(usages)
     print(
