@@ -125,6 +125,16 @@ def test_a_command_that_is_typed_late_leaves_what_is_back_by_then(shop: Shop) ->
     assert restored(shop) == ["shop_files", "shop_rows"]
 
 
+def test_a_second_command_advises_no_removal_of_the_restored_volume(shop: Shop) -> None:
+    deploy_on(shop, "h1", {"rows": {}}, db=["rows:/rows"])
+    only_on(shop, "h1", "h2")
+    shop.stack("backup", "run", "shop_rows")
+    lose(shop, "h1")
+    command = the_command(shop)
+    shop.stack(*command)
+    assert "volume shop_rows is not lost: its data is on h2" in shop.stack(*command, code=1)
+
+
 def test_a_volume_without_a_backup_is_named_and_holds_no_other_back(shop: Shop) -> None:
     volumes = {"rows": {}, "files": {"x-stack": {"backups": 0}}}
     deploy_on(shop, "h1", volumes, db=["rows:/rows"], web=["files:/files"])

@@ -93,7 +93,7 @@ def alerts(cluster: Cluster, tmp_path: Path) -> Iterator[Callable[[], str]]:
         yield problems
 
 
-@pytest.mark.variant(of="test_a_webhook_hears_of_a_service_that_cannot_run")
+@pytest.mark.variant(of="test_one_printed_command_brings_a_plain_site_back")
 def test_each_failing_release_ends_with_a_red_pipeline_or_an_alert(
     cluster: Cluster, alerts: Callable[[], str], record_property: Callable[[str, object], None]
 ) -> None:

@@ -218,7 +218,7 @@ def _offered(state: ClusterState, names: Sequence[str]) -> dict[str, _Restore]:
     storages = storage_map(state)
     users = (storages.group_of(Storage("volume", name)).services for name in names)
     owners = {owner_name(service): service for services in users for service in services}
-    found = {}
+    found: dict[str, _Restore] = {}
     for service in owners.values():
         sources = losses_of(state, services_with(state, service)).sources
         command = restore_command(sources)

@@ -32,7 +32,7 @@ from cluster.features.backups.rules.restore_plan import (
     parts_from,
 )
 from cluster.features.volumes.rules import why_not_on
-from cluster.locality.homes import homes_of
+from cluster.locality.homes import check_free, homes_of
 from cluster.locality.renewal import is_renewable
 from cluster.locality.restored import check_certain
 from cluster.locality.storage import Storage, storage_map
@@ -152,6 +152,9 @@ def _plan_group(
         names = lost_volumes.lost_with(state, name)
         found = groups.sets_with_id(state, names, name, backup_id, keeper)
         return _plan_in_place(state, name, found, home, options)
+    if home is not None:  # first, as a restored volume would count as being in its backup's way
+        check_free(state, name)
+        lost_volumes.check_lost(state, name, [name], home)
     chosen = lost_volumes.choose_backups(
         state, name, keeper, now, backup_id, allows_damage=options.allows_damage
     )
