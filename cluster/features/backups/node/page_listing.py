@@ -28,7 +28,7 @@ from cluster.system.durable_files import closing_descriptor
 
 _BLOCK_BYTES: Final = 512
 _KEY_CHARACTERS: Final = 32
-_UNPACKED_NAMES: Final = 50_000
+_UNPACKED_NAMES: Final = 20_000
 _PACKED_NAME: Final = re.compile(rb"[^/]+")
 _READING: Final = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOATIME
 

@@ -134,7 +134,7 @@ class PagedBackup:
         Returns:
             The inodes of the damaged files by their names, with 0 for one that is missing.
         """
-        damaged = {}
+        damaged: dict[bytes, int] = {}
         for page in checked:
             try:
                 bad = {entry.name: _inode(page.path_of(entry)) for entry in _bad_files(page)}

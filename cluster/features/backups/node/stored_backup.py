@@ -152,7 +152,7 @@ class StoredBackup:
                 yield replace(entry, content=checksum_of(whole)), whole
 
     def _large_entries(self, *, reads_large: bool) -> list[Entry]:
-        entries = []
+        entries: list[Entry] = []
         for file in self.readable_large_files():
             first, *others = pages.entries_of_large(file)
             if reads_large:
