@@ -14,6 +14,7 @@ from cluster.model.messages.node_paths import PathsReport
 from cluster.model.messages.usage import UsageReport
 from cluster.model.networks.reach import Reach
 from cluster.model.nodes.node import Role
+from cluster.model.volumes.default_room import DispensableAnswer, DispensableQuestion
 from cluster.model.volumes.volume_recovery import Lease
 from cluster.rpc import messages
 from cluster.rpc.settings import MAX_MESSAGE_BYTES
@@ -144,6 +145,12 @@ REPORT_VOLUMES = StoredMethod(
 )
 RENEW_LEASE = NodeMethod(
     "Volumes/RenewLease", Lease, Lease, max_request_bytes=MAX_DESCRIPTION_BYTES
+)
+DISPENSABLE_BACKUPS = NodeMethod(
+    "Volumes/DispensableBackups",
+    DispensableQuestion,
+    DispensableAnswer,
+    max_request_bytes=MAX_DESCRIPTION_BYTES,
 )
 ORDER_LINE = Method("Containers/OrderLine", messages.LineRequest, messages.Empty)
 OPEN_LINE = NodeMethod("Containers/Line", messages.Empty, messages.RequestOrder, is_streaming=True)

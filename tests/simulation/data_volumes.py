@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from cluster.engine.volume_directory import source_of
 from cluster.errors import FailedPrecondition, NotFound
 from cluster.executor.fills import volume_files
-from cluster.features.backups import restore_steps
+from cluster.features.backups import restore_steps, room_steps
 from cluster.features.backups import steps as backup_steps
 from cluster.features.previews.steps import FindRemains, Remains
 from cluster.features.volumes import steps
@@ -28,6 +28,7 @@ from cluster.features.volumes.node import comparisons
 from cluster.features.volumes.node.directories import Directories
 from cluster.model.messages.node_step import NodeStep
 from cluster.model.stack import stack_of
+from cluster.model.volumes.default_room import Footprint
 from cluster.model.volumes.volume import FrozenVolume, Measures, NodeVolume, VolumeBackup
 from cluster.model.volumes.volume_recovery import ASIDE_LABEL
 from cluster.rpc.messages import VolumesReport
@@ -248,6 +249,15 @@ class HostVolumes:
                 self.last_runs[step.volume] = max(step.number, self.last_runs.get(step.volume, 0))
             case backup_steps.MeasureBackups():
                 return sum(record.size_bytes for record in step.records)
+            case room_steps.MeasureFootprint():
+                self._copy(step.volume)
+                return Footprint(size_bytes=1, inodes=1)
+            case room_steps.CheckRoom():
+                return Footprint()  # a volume that is `too_large` fails as it arrives
+            case room_steps.HoldRoom():
+                pass
+            case room_steps.MeasureDispensable():
+                return 0
             case restore_steps.MeasureRoom():
                 return restore_steps.VolumeRoom(room_bytes=1 << 30, is_exact=True)
             case restore_steps.MeasureRestored():

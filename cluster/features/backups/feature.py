@@ -20,6 +20,7 @@ from cluster.features.backups.leader.preview_data import PreviewData
 from cluster.features.backups.leader.relay import SCRATCH
 from cluster.features.backups.leader.repositories import Repositories
 from cluster.features.backups.leader.runs import BackupRuns
+from cluster.features.backups.node.free_space import FreeSpace
 from cluster.features.backups.restore_findings import restore_findings
 from cluster.features.backups.routes import (
     node_loss,
@@ -62,6 +63,11 @@ def _on_manager(manager: ManagerContext) -> None:
     manager.duties.append(manager.add(saver).run)
     manager.findings.append(partial(_findings, control.runs))
     manager.server.handle(methods.RENEW_LEASE, control.recovery.lease)
+    manager.server.handle(
+        methods.DISPENSABLE_BACKUPS,
+        lambda caller, question: control.runs.removals.dispensable(caller.node_id, question),
+    )
+    manager.on_node.append(lambda node: images.give_way.provide(node.part(FreeSpace).make_room))
     manager.volume_reports.additions.append(
         lambda state, node, report: with_backups(state, node, report.backups)
     )

@@ -2,7 +2,7 @@
 
 from functools import partial
 
-from cluster.features.backups.node.free_space import keep_free
+from cluster.features.backups.node.giving_way import ASK_TIMEOUT_S
 from cluster.features.backups.node.hooks import BackupHooks
 from cluster.features.backups.node.images import fetch_image
 from cluster.features.backups.node.restore_tests import RestoreTests
@@ -11,6 +11,7 @@ from cluster.features.backups.restore_steps import FetchImage
 from cluster.features.interface import NodeContext
 from cluster.features.volumes.node.handlers import plain
 from cluster.features.volumes.node.steps import VolumeSteps
+from cluster.rpc import methods
 
 
 def set_up(node: NodeContext) -> None:
@@ -26,4 +27,6 @@ def set_up(node: NodeContext) -> None:
     node.volume_reports.list_backups.provide(steps.directories.list)
     steps.directories.on_change = node.volume_reports.report_soon
     node.loops += volumes.lasting.run, hooks.run
-    node.loops.append(partial(keep_free, steps.directories, node.directories.images))
+    ask = partial(node.session.call, methods.DISPENSABLE_BACKUPS, timeout_s=ASK_TIMEOUT_S)
+    node.add(steps.free_space).ask_leader.provide(ask)
+    node.loops.append(partial(steps.free_space.run, node.directories.images))

@@ -26,6 +26,7 @@ class LendMirror(TransferStep, frozen=True, kw_only=True, tag="lend"):
     """Like `KeepMirror`, but the mirror stays for the next backup run, at most for `keep_s`."""
 
     keep_s: float
+    default_bytes: int | None = None  # the size of a volume without a policy; its mirror gives way
 
 
 class RemoveMirror(NodeStep, frozen=True, kw_only=True, tag="unmirror"):

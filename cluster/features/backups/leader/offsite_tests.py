@@ -5,6 +5,8 @@ checks all that it reads. `restore_tests` then starts the services there, as on 
 """
 
 import asyncio
+from collections.abc import Sequence
+from contextlib import AsyncExitStack
 from functools import partial
 from typing import Final
 
@@ -16,6 +18,7 @@ from cluster.features.backups import steps
 from cluster.features.backups.leader.repositories import Repositories
 from cluster.features.backups.leader.restore_tests import RestoreTests
 from cluster.features.backups.leader.turns import Turns, silent
+from cluster.features.backups.room_steps import CheckRoom, HoldRoom, PlannedCopy
 from cluster.features.backups.rules import offsite, restore_tests
 from cluster.features.backups.rules.groups import BackupGroup
 from cluster.features.backups.rules.health import groups_to_save
@@ -26,7 +29,8 @@ from cluster.features.volumes.steps import Measure
 from cluster.model.ids import NewId
 from cluster.model.nodes.node import Node
 from cluster.model.units import SECOND_NS
-from cluster.model.volumes.offsite import SNAPSHOT_ID_CHARACTERS, Saved
+from cluster.model.volumes.default_room import Footprint
+from cluster.model.volumes.offsite import SNAPSHOT_ID_CHARACTERS
 from cluster.model.volumes.volume import Measures, RestoreTest
 from cluster.runtime.clock import Clock
 from cluster.runtime.computation import compute
@@ -103,19 +107,33 @@ class OffsiteTests:
     async def _node_for(self, group: BackupGroup) -> Node:
         """Return a node that may have the data and has room, if possible not the data's own."""
         state = self._store.view()
-        saved = offsite.the_offsite(state).saved
         needed_bytes = _COPIES_IN_TEST * sum(
-            saved.get(name, Saved()).size_bytes for name in group.names
+            offsite.saved_of(state, name).size_bytes for name in group.names
         )
         for node in restore_tests.nodes_for_offsite_test(state, group):
-            step = Measure(volumes=(), needed_bytes=needed_bytes)
-            found = await self._requests.ask(node, step, Measures, timeout_s=NODE_TIMEOUT_S)
-            if found.room_bytes >= needed_bytes:
+            if await self._has_room(node, group, needed_bytes):
                 return node
         raise FailedPrecondition(
             f"the test needs {format_size(needed_bytes)} on an active node that meets the"
             " service's constraints, and there is none"
         )
+
+    async def _has_room(self, node: Node, group: BackupGroup, needed_bytes: int) -> bool:
+        if not group.is_default:
+            step = Measure(volumes=(), needed_bytes=needed_bytes)
+            found = await self._requests.ask(node, step, Measures, timeout_s=NODE_TIMEOUT_S)
+            return found.room_bytes >= needed_bytes
+        check = CheckRoom(copy=self._download(group.names[0], group.names))
+        try:
+            await self._requests.ask(node, check, Footprint, timeout_s=NODE_TIMEOUT_S)
+        except DiskFull:
+            return False
+        return True
+
+    def _download(self, name: str, together: Sequence[str]) -> PlannedCopy:
+        """Return the copy that the snapshots of default volumes make; no service starts on it."""
+        size_bytes = sum(offsite.saved_of(self._store.view(), one).size_bytes for one in together)
+        return PlannedCopy(volume=name, kind="test", size=Footprint(size_bytes=size_bytes))
 
     async def _test(self, group: BackupGroup, node: Node, report: Report) -> RestoreTest:
         try:
@@ -140,7 +158,11 @@ class OffsiteTests:
                 step = steps.FetchForTest(
                     volume=name, transfer_id=transfer_id, repository=repository, snapshot=snapshot
                 )
-                await self._repositories.carry_out(node, step)
+                async with AsyncExitStack() as held:
+                    if group.members[name].is_default:
+                        hold = HoldRoom(copy=self._download(name, [name]), transfer_id=transfer_id)
+                        await held.enter_async_context(self._requests.begun(node, hold))
+                    await self._repositories.carry_out(node, step)
             fetched = fetched_set(self._store.view(), node, chosen, transfer_id)
             test = await self._tests.start_services(group, [fetched], report)
         return replace(test, taken_at=fetched.taken_at)

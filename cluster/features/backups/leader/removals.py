@@ -1,7 +1,8 @@
 """Removes backups from nodes: for a user, after a run, by age, or for room; runs on the leader.
 
 `rules.retention`, `rules.extras` and `rules.expiry` decide. The leader marks some backups as
-*extra* instead, and their node removes those when it needs the room.
+*extra* instead, and their node removes those when it needs the room. It may remove default backups
+too, but has to ask first (`rules.default_room`).
 """
 
 import asyncio
@@ -15,7 +16,8 @@ from msgspec.structs import replace
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import ClusterError, NotFound
 from cluster.features.backups import steps
-from cluster.features.backups.rules import generations, retention
+from cluster.features.backups.room_steps import DescribeLive, MeasureDispensable
+from cluster.features.backups.rules import default_room, generations, keepers, retention
 from cluster.features.backups.rules.expiry import expired_backups
 from cluster.features.backups.rules.extra_room import giving_way
 from cluster.features.backups.rules.extras import MadeByGroup, after_run
@@ -30,10 +32,14 @@ from cluster.features.volumes.leader.pipes import (
 )
 from cluster.features.volumes.leader.transfers import Report
 from cluster.features.volumes.steps import MakeRoom, Measure
+from cluster.locality.homes import home_node
 from cluster.model.audit import CLUSTER_ITSELF
+from cluster.model.ids import NodeId
 from cluster.model.nodes.node import Node
 from cluster.model.units import Timestamp
+from cluster.model.volumes.default_room import DispensableAnswer, DispensableQuestion
 from cluster.model.volumes.volume import (
+    FrozenVolume,
     Measures,
     VolumeBackup,
 )
@@ -41,10 +47,13 @@ from cluster.runtime.clock import Clock
 from cluster.runtime.computation import compute
 from cluster.runtime.log import log
 from cluster.store.audit_log import record_volume
+from cluster.store.reached_release import has_reached
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction
 
 EXPIRY_LOOK_S: Final = 30.0  # an expired backup costs only disk space meanwhile
+_REPORTED_S: Final = 5.0  # a node reports a removal sooner
+_CONFIRM_TIMEOUT_S: Final = 10.0  # a disk fills meanwhile, and the next volume waits
 
 
 class Removals:
@@ -54,6 +63,7 @@ class Removals:
         self._store = store
         self._requests = requests
         self.being_read: list[BackupSet] = []  # by a restore or its test, so they stay
+        self._released_s: dict[tuple[NodeId, str, str], float] = {}  # until when each is in doubt
 
     async def run(self, clock: Clock) -> None:
         """Remove the stale backups that expire, until cancelled."""
@@ -104,15 +114,63 @@ class Removals:
             ):
                 await self._mark(node, backup, is_extra=False)
 
+    async def dispensable(self, node_id: NodeId, asked: DispensableQuestion) -> DispensableAnswer:
+        """Tell a node which of its default backups may give way."""
+        state = self._store.view()
+        node = state.node(node_id)
+        if node is None:
+            return DispensableAnswer()
+        if asked.volume:
+            return DispensableAnswer(backups=tuple(await self._release(node, asked.volume)))
+        found = await compute(partial(default_room.dispensable, state, node))
+        return DispensableAnswer(backups=tuple(self._unread(node, found)))
+
+    async def _release(self, node: Node, name: str) -> list[VolumeBackup]:
+        """Return the backups of a volume that a node may remove now, and record that it does.
+
+        The state shows the death of a node only after a while, and deleted files only after the
+        next run. So the volume's node has to confirm the data.
+        """
+        state = self._store.view()
+        source = home_node(state, name)
+        backups = default_room.dispensable_of(state, node, name)
+        if source is None or not backups:
+            return []
+        step = DescribeLive(volume=name, enough_bytes=max(one.size_bytes for one in backups) + 1)
+        live = await self._requests.ask(source, step, FrozenVolume, timeout_s=_CONFIRM_TIMEOUT_S)
+
+        def release(tx: Transaction) -> list[VolumeBackup]:
+            still = self._unread(node, default_room.dispensable_of(tx.state, node, name))
+            going = [one for one in still if default_room.is_replaceable(tx.state, one, live)]
+            if going and name not in retention.room_warnings(tx.state, tx.now):
+                _record_full_disk(name, node, tx)
+            return going
+
+        going = await self._store.update(release)
+        now_s = asyncio.get_running_loop().time()
+        self._released_s = {key: at_s for key, at_s in self._released_s.items() if at_s > now_s}
+        self._released_s |= {(node.id, name, one.id): now_s + _REPORTED_S for one in going}
+        return going
+
+    def basis_on(self, node: Node, name: str) -> VolumeBackup | None:
+        """Return the backup that the next one builds on, unless it may have just been removed."""
+        state = self._store.view()
+        basis = keepers.basis_on(state, state.node(node.id) or node, name)
+        until_s = self._released_s.get((node.id, name, basis.id), 0.0) if basis else 0.0
+        return basis if until_s <= asyncio.get_running_loop().time() else None
+
     async def extra_bytes(self, node: Node, but: Sequence[VolumeBackup] = ()) -> int:
         """Return the room that `make_room` could gain on a node, if some backups must stay."""
+        if has_reached(self._store.view(), "0.8.0"):
+            step = MeasureDispensable(staying=tuple(but))
+            return await self._requests.ask(node, step, int, timeout_s=NODE_TIMEOUT_S)
         staying = {(backup.volume, backup.id) for backup in but}
         extras = (backup for run in giving_way(node.backups) for backup in run)
         going = [backup for backup in extras if (backup.volume, backup.id) not in staying]
         return await self.held_by(node, going)
 
     async def make_room(self, node: Node, needed_bytes: int) -> None:
-        """Have a node remove extra backups until so much fits; none if it would not even then."""
+        """Have a node remove what gives way until so much fits; none if it would not even then."""
         step = Measure(volumes=(), needed_bytes=needed_bytes)
         await self._requests.ask(node, step, Measures, timeout_s=NODE_TIMEOUT_S)
 
@@ -187,6 +245,9 @@ class Removals:
             await self._drop(node, backup)
             log.warning("oldest backup removed from a full disk", volume=name, node=there)
             report(f"warning: removed the oldest backup of {name} on {there}, as its disk is full")
+
+    def _unread(self, node: Node, backups: Sequence[VolumeBackup]) -> list[VolumeBackup]:
+        return [backup for backup in backups if not self._is_being_read(node, backup)]
 
     def _is_being_read(self, node: Node, backup: VolumeBackup) -> bool:
         on_node = (kept for kept in self.being_read if kept.node.id == node.id)

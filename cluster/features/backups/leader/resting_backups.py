@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import ClusterError, FailedPrecondition, Unavailable
+from cluster.features.backups.leader.default_room import RunRoom
 from cluster.features.backups.leader.deliveries import SPARE_TARGETS
 from cluster.features.backups.leader.restore_room import RestoreRoom
 from cluster.features.backups.leader.runs import BackupRuns
@@ -265,20 +266,28 @@ class RestingBackups:
             )
             note = partial(note_copy, is_of_replaced=source != name)
             await self._store.update(lambda tx: note(tx, record))  # so that it expires
-            await self._deliver(record, node, keepers, report)
+            room = RunRoom(self._store, self._requests, pin.optional)
+            await self._deliver(record, node, keepers, room, report)
         is_reported = partial(resting.is_backed_up, pin=pin, name=name)
         if not await wait_for_state(self._store, is_reported, limit_s=_REPORT_TIMEOUT_S):
             raise Unavailable("no node has reported the backup")
 
     async def _deliver(
-        self, record: VolumeBackup, source: Node, keepers: resting.Keepers, report: Report
+        self,
+        record: VolumeBackup,
+        source: Node,
+        keepers: resting.Keepers,
+        room: RunRoom,
+        report: Report,
     ) -> None:
         """Send a backup to the first nodes that take it, and raise if none does."""
         errors = []
         count = 0
         for node in keepers.nodes[: keepers.wanted + SPARE_TARGETS]:
             try:
-                await self._runs.deliveries.add(source, node, record)
+                basis = self._runs.removals.basis_on(node, record.volume)
+                async with room.for_backup(node, record, basis):
+                    await self._runs.deliveries.add(source, node, record)
             except ClusterError as error:
                 errors.append(error)
                 continue

@@ -6,11 +6,11 @@
 A backup is received under a name that begins with a dot and gets its ID by a rename, and one that
 is removed is renamed first: a directory without a dot is complete. Only `repairs` writes its data
 again. Files and blocks that have not changed are shared with the previous backup, and take no room.
-An *extra* backup is kept only while there is room (`rules.extra_room`).
+An *extra* backup is kept only while there is room (`free_space`).
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -22,13 +22,13 @@ from msgspec.structs import replace
 from cluster.engine.directory_trees import write_out
 from cluster.engine.engine import Engine
 from cluster.errors import RUN_AGAIN, InvalidArgument, NotFound
-from cluster.features.backups.node.block_store import own_bytes, remove_backup
+from cluster.features.backups.node.block_store import remove_backup
 from cluster.features.backups.node.stored_backup import StoredBackup
-from cluster.features.backups.rules.extra_room import giving_way
-from cluster.features.volumes.node.files import in_thread, room_at
+from cluster.features.volumes.node.files import in_thread
 from cluster.features.volumes.node.mirror import can_clone
 from cluster.model.ids import VOLUME_NAME
 from cluster.model.volumes.volume import VolumeBackup
+from cluster.runtime.extension_point import ExtensionPoint
 from cluster.runtime.log import log
 from cluster.system.durable_files import replace_file
 
@@ -54,8 +54,8 @@ class BackupDirectories:
         self._engine = engine
         self._locks = WeakValueDictionary[Path, asyncio.Lock]()
         self.on_change: Callable[[], None] = lambda: None
-        self.may_have_extras = asyncio.Event()
-        self._giving_way = asyncio.Lock()
+        self.may_give_way = asyncio.Event()
+        self.make_room = ExtensionPoint[Callable[[int], Awaitable[None]] | None](None)
 
     async def top(self) -> Path:
         """Return the directory of all backups, which need not exist."""
@@ -116,7 +116,7 @@ class BackupDirectories:
     async def publish(self, incoming: Path, backup: VolumeBackup) -> None:
         """Make a complete backup of a directory with files and checksums."""
         await in_thread(_publish, incoming, backup)
-        self.may_have_extras.set()  # the one before it may go now
+        self.may_give_way.set()  # the one before it may go now
         self.on_change()
 
     async def remove(self, backup: VolumeBackup) -> None:
@@ -133,48 +133,41 @@ class BackupDirectories:
         with suppress(NotFound):
             async with self.held(backup.volume, backup.id) as held:
                 await self.write(replace(held.record, is_extra=backup.is_extra))
-        self.may_have_extras.set()
-
-    async def make_room(self, needed_bytes: int) -> None:
-        """Remove extra backups until so much new data fits; none if it would not fit even then."""
-        top = await self.top()
-        if not top.exists() or await in_thread(room_at, top) >= needed_bytes:
-            return
-        async with self._giving_way:
-            runs = giving_way(await self.list())
-            paths = [top / backup.volume / backup.id for run in runs for backup in run]
-            if await in_thread(lambda: own_bytes(paths) + room_at(top)) < needed_bytes:
-                return
-        await self.give_way_while(lambda: room_at(top) < needed_bytes)
+        self.may_give_way.set()
 
     async def make_room_for_clone(self, size_bytes: int, target: Path) -> None:
         """Make room for a clone of a backup, unless that shares the backup's blocks."""
-        if not await in_thread(can_clone, target):
-            await self.make_room(size_bytes)
-
-    async def give_way_while(self, lacks_room: Callable[[], bool]) -> None:
-        """Remove extra backups for as long as the disk `lacks_room`, which may block."""
-        if not await in_thread(lacks_room):
-            return
-        async with self._giving_way:
-            for run in giving_way(await self.list()):
-                if not await in_thread(lacks_room):
-                    return
-                await self.remove_extras(run)
+        if self.make_room.value is not None and not await in_thread(can_clone, target):
+            await self.make_room.value(size_bytes)
 
     async def remove_extras(self, backups: Iterable[VolumeBackup]) -> None:
         """Remove those of some backups that are still extra, and that no step is reading."""
         for backup in backups:
-            directory = await self.directory(backup.volume, backup.id)
-            lock = self._locks.get(directory)
-            if lock is not None and lock.locked():
-                continue
-            with suppress(NotFound):
-                async with self.held(backup.volume, backup.id) as held:
-                    if held.record.is_extra:
-                        await in_thread(_remove, directory)
-                        log.info("extra backup removed", volume=backup.volume, backup=backup.id)
-                        self.on_change()
+            if await self._remove_idle(backup, lambda record: record.is_extra):
+                log.info("extra backup removed", volume=backup.volume, backup=backup.id)
+
+    async def remove_unused(self, backup: VolumeBackup) -> bool:
+        """Remove a backup unless a step reads it or builds on it; return whether that is done."""
+        is_newest = backup.id in (one.id for one in (await self.list(backup.volume))[-1:])
+        directory = await self.directory(backup.volume)
+        return await self._remove_idle(
+            backup, lambda _: not (is_newest and any(directory.glob(".new-*")))
+        )
+
+    async def _remove_idle(
+        self, backup: VolumeBackup, may_go: Callable[[VolumeBackup], bool]
+    ) -> bool:
+        directory = await self.directory(backup.volume, backup.id)
+        lock = self._locks.get(directory)
+        if lock is not None and lock.locked():
+            return False
+        with suppress(NotFound):
+            async with self.held(backup.volume, backup.id) as held:
+                if may_go(held.record):
+                    await in_thread(_remove, directory)
+                    self.on_change()
+                    return True
+        return False
 
     async def tidy(self) -> None:
         """Remove what an earlier process has left half done."""

@@ -37,6 +37,7 @@ from cluster.features.backups.node.command_processes import kill_command
 from cluster.features.backups.node.directories import BackupDirectories
 from cluster.features.backups.node.disk_room import measure_restored, measure_room
 from cluster.features.backups.node.dumps import check_dump, stage_dump, why_failed
+from cluster.features.backups.node.free_space import FreeSpace
 from cluster.features.backups.node.large_files import create_empty
 from cluster.features.backups.node.mirror_digests import MirrorDigests
 from cluster.features.backups.node.page_listing import read_entries
@@ -87,10 +88,13 @@ class BackupSteps:
         self._mirror_digests: dict[str, MirrorDigests] = {}  # by volume
         self._attempt_locks = WeakValueDictionary[str, asyncio.Lock]()  # by run
         self._run_number_lock = asyncio.Lock()
-        volumes.give_way.provide(self.directories.make_room)
+        self.free_space = FreeSpace(volumes, self.directories)
+        self.directories.make_room.provide(self.free_space.make_room)
+        volumes.give_way.provide(self.free_space.make_room)
         volumes.cleanups.append(self.directories.tidy)
         volumes.lasting.on_removal.append(self._forget_checksums)
         volumes.handle(
+            *self.free_space.actions,
             streaming(steps.LendMirror, self._lend),
             plain(steps.RemoveMirror, lambda step: volumes.lasting.remove(step.volume)),
             streaming(restore_steps.LendResting, partial(lend_resting, volumes)),
@@ -133,6 +137,7 @@ class BackupSteps:
         name = step.volume
         make_room = partial(self._make_room_for_mirror, name)
         async with self._volumes.lasting.lent(name, step.keep_s, make_room) as mirror:
+            self.free_space.mark_mirror(mirror, step.default_bytes)
             self._volumes.mirrors[step.transfer_id, name] = mirror
             try:
                 await stay(send)
@@ -143,7 +148,7 @@ class BackupSteps:
         if await in_thread(can_clone, root):
             return
         size_bytes = await in_thread(disk_usage, root)
-        await self.directories.make_room(size_bytes)
+        await self.free_space.make_room(size_bytes)
         if size_bytes > room_at(root):
             await self._volumes.room.make_room()
         _check_room(f"a mirror of {name}", size_bytes, root)

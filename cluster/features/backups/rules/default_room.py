@@ -13,11 +13,14 @@ from msgspec.structs import replace
 
 from cluster.errors import ClusterError, DiskFull
 from cluster.features.backups.rules.generations import has_gone_back
-from cluster.features.backups.rules.groups import current_backups, has_default_policy, lacks_room
+from cluster.features.backups.rules.groups import (
+    current_backups,
+    group_of,
+    has_default_policy,
+)
 from cluster.features.backups.rules.held_moments import is_held
 from cluster.features.backups.rules.offsite import saved_of
 from cluster.features.backups.rules.pins import pins_of_backup
-from cluster.features.backups.rules.retention import current_on
 from cluster.features.backups.rules.shrinking import before_shrinking, has_shrunk, size_of
 from cluster.locality.exchanges import unfinished_volumes
 from cluster.locality.homes import home_node, homes_of, set_home
@@ -61,15 +64,23 @@ def dispensable(state: ClusterState, node: Node) -> list[VolumeBackup]:
 
 def dispensable_of(state: ClusterState, node: Node, name: str) -> list[VolumeBackup]:
     """Return the dispensable backups of one volume on a node, the oldest first."""
-    if not has_default_policy(state, name) or not _has_its_data(state, name):
+    if not _has_its_data(state, name) or not _is_default(state, name):
         return []
     sizes = (size_of(backup) for backup in current_backups(state, name) if not backup.is_damaged)
     fuller = before_shrinking(sizes)
+    home = homes_of(state)[name]
+    own = (
+        backup
+        for backup in node.backups
+        if backup.volume == name
+        # That of a removed stack is a generation of its own, although the data is the same.
+        if home.descends_from(backup) or _is_of_removed_stack(state, backup)
+    )
     return [
         backup
-        for backup in current_on(state, node, [name])
+        for backup in sorted(own, key=lambda backup: backup.taken_at)
         if not any(backup.shows(size.at) for size in fuller) and not is_held(state, backup)
-        if all(_gives_way(state, pin) for pin in pins_of_backup(state, backup))
+        if all(_gives_way(state, pin, name) for pin in pins_of_backup(state, backup))
     ]
 
 
@@ -82,21 +93,16 @@ def is_replaceable(state: ClusterState, backup: VolumeBackup, live: FrozenVolume
 
 
 def last_size(state: ClusterState, name: str) -> Footprint | None:
-    """Return the size of a volume at its last backup, on nodes or else off-site."""
-    if backups := current_backups(state, name):
-        return Footprint(size_bytes=backups[-1].size_bytes)
-    saved = saved_of(state, name)
-    return Footprint(size_bytes=saved.size_bytes) if saved.at else None
-
-
-def unfit_among(state: ClusterState, names: Iterable[str]) -> dict[str, DiskFull]:
-    """Return those of some volumes that runs leave out for lack of room, each with its error."""
-    unfit = (name for name in sorted(names) if lacks_room(state, name))
-    return {name: DiskFull(homes_of(state)[name].backup_error) for name in unfit}
+    """Return the size of a volume at its last backup; None if it has none, or a run has failed."""
+    home = homes_of(state).get(name)
+    backups = current_backups(state, name)
+    if home is None or home.backup_error or saved_of(state, name).error or not backups:
+        return None
+    return Footprint(size_bytes=backups[-1].size_bytes)
 
 
 def note_room(tx: Transaction, unfit: Mapping[str, NoSpareRoom], fitted: Iterable[str]) -> None:
-    """Store which default volumes a run has left out for lack of room, and which have found some."""
+    """Store which default volumes a run has left out for lack of room, and which have some now."""
     errors = dict.fromkeys(fitted, "")
     errors |= {name: error.text for name, error in unfit.items()}
     for name, error in errors.items():
@@ -122,7 +128,22 @@ def _has_its_data(state: ClusterState, name: str) -> bool:
     return not (is_changing or home.has_vanished or doubt_about(state, name))
 
 
-def _gives_way(state: ClusterState, pin: BackupPin) -> bool:
+def _is_default(state: ClusterState, name: str) -> bool:
+    """Whether a volume has the default policy, or has had it until its service was removed."""
+    if group_of(state, name) is None:
+        return homes_of(state)[name].has_default_backups
+    return has_default_policy(state, name)
+
+
+def _is_of_removed_stack(state: ClusterState, backup: VolumeBackup) -> bool:
+    is_of_present_data = 0 < homes_of(state)[backup.volume].generation < backup.taken_at
+    pins = pins_of_backup(state, backup)
+    return is_of_present_data and any(pin.is_of_resting_data for pin in pins)
+
+
+def _gives_way(state: ClusterState, pin: BackupPin, name: str) -> bool:
     """Whether only the default has asked for a pin, and no rollback is about to read it."""
-    is_of_release = pin.occasion in ("deploy", "retry") and not pin.is_of_resting_data
+    if pin.is_of_resting_data and name not in pin.optional:
+        return False
+    is_of_release = pin.occasion in ("deploy", "retry")
     return is_of_release and data_rollback_of(state, pin.stack) is None

@@ -170,7 +170,7 @@ def lacks_room(state: ClusterState, name: str) -> bool:
 
 
 def with_room(state: ClusterState, names: Sequence[str]) -> Sequence[str]:
-    """Return the volumes that make a whole run of a group: none that `lacks_room`, unless all do."""
+    """Return the volumes of a group's whole run: none that `lacks_room`, unless all do."""
     return [name for name in names if not lacks_room(state, name)] or names
 
 
@@ -384,7 +384,7 @@ def with_anonymous(state: ClusterState, chosen: BackupSet) -> BackupSet:
     for name in sorted(set(group.volumes).difference(chosen.names, more)):
         if lacks_room(state, name) and _is_lost(state, name):
             own = (one for one in current_backups(state, name) if one in chosen.node.backups)
-            more |= {name: one for one in own if one.taken_at < chosen.taken_at}
+            more |= {one.volume: one for one in own if one.taken_at < chosen.taken_at}
     return chosen._replace(backups=(*chosen.backups, *more.values()))
 
 

@@ -25,8 +25,8 @@ def choose_beside(
     chosen = choose(whole, wanted)
     at = next(iter(chosen.values())).at
     for name in (name for name in found if name in unfit):
-        usable = (one for one in found[name] if one.at == at or (one.at < at and not wanted))
-        chosen |= {name: snapshot for snapshot in usable}
+        if usable := [one for one in found[name] if one.at == at or (one.at < at and not wanted)]:
+            chosen[name] = usable[-1]
     return chosen
 
 

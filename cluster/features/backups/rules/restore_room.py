@@ -109,10 +109,13 @@ def about_lack(disk: DiskNeeds, usable_bytes: int, least_bytes: int) -> str:
 def mirrors_bytes(state: ClusterState, name: str, room: VolumeRoom, size_bytes: int) -> int:
     """Return the room that backups need beside a volume of this size.
 
-    Backups on nodes and off-site backups have a mirror each. A dump is written in its place.
+    Backups on nodes and off-site backups have a mirror each. A dump is written in its place. The
+    mirrors of a default volume claim no room: they are made only where some is spare.
     """
     group = group_of(state, name)
-    if group is None or (room.can_clone and name not in group.dumps):
+    if group is None or group.members[name].is_default:
+        return 0
+    if room.can_clone and name not in group.dumps:
         return 0
     if name in group.dumps:
         kept = (one for node in state.nodes.find("copy", name) for one in node.backups)

@@ -33,6 +33,7 @@ from cluster.model.images.pushed_image import (
 from cluster.model.placement import Platform
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.runtime.clock import Clock
+from cluster.runtime.extension_point import ExtensionPoint
 from cluster.runtime.log import log
 from cluster.system.durable_files import replace_file
 
@@ -101,6 +102,8 @@ class ImageStore:
         self._swept: Collection[PushedImage] = ()  # the removed images at the last sweep
         self._next_sweep = Timestamp(0)
         self.room = RoomMaker()
+        # Removes what is kept only while there is room, until so many bytes fit.
+        self.give_way = ExtensionPoint[Callable[[int], Awaitable[None]] | None](None)
 
     @property
     def images(self) -> tuple[PushedImage, ...]:
@@ -133,13 +136,20 @@ class ImageStore:
 
         await self._making_room(check)
 
-    async def _making_room(self, check: Callable[[], Awaitable[None]]) -> None:
+    async def _making_room(self, check: Callable[[], Awaitable[None]], more_bytes: int = 0) -> None:
         """Run a check of the room; if it fails, have the node clean up, and run it again."""
         try:
             await check()
         except NoSpace, PermissionDenied:
-            await self.room.make_room()
+            await self._make_room(more_bytes)
             await check()
+
+    async def _make_room(self, more_bytes: int) -> None:
+        await self.room.make_room()
+        if more_bytes and self.give_way.value is not None:
+            # With the new blobs, as much must stay free as all of them take.
+            used_bytes = await self._in_thread(self._files.used_bytes)
+            await self.give_way.value(used_bytes + 2 * more_bytes)
 
     async def blob(self, digest: str, token: str = "", push: str = "") -> BlobState:
         """Return how much of a blob is here, and keep that from sweeps while `push` runs."""
@@ -205,7 +215,7 @@ class ImageStore:
         try:
             return await self._in_thread(partial(write, is_last_try=False))
         except NoSpace:
-            await self.room.make_room()
+            await self._make_room(size - offset)
             return await self._in_thread(write)
 
     def _touch_push(self, token: str, push: str) -> _Push:
@@ -238,7 +248,8 @@ class ImageStore:
 
     async def check_space(self, more_bytes: int) -> None:
         """Check that further blobs fit; see `BlobFiles.check_space`."""
-        await self._making_room(lambda: self._in_thread(self._files.check_space, more_bytes))
+        check = partial(self._in_thread, self._files.check_space, more_bytes)
+        await self._making_room(check, more_bytes)
 
     async def share_of_limit(self) -> float:
         """Return how much of the room for blobs is taken; 1 at the limit."""

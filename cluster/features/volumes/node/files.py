@@ -17,6 +17,7 @@ from typing import BinaryIO, Final
 
 from cluster.engine.directory_trees import remove_tree
 from cluster.features.volumes.node.confinement import closed_directory, path_of
+from cluster.model.volumes.default_room import Footprint
 from cluster.model.volumes.room import reserve_inodes, room_bytes
 
 _BLOCK_BYTES: Final = 512
@@ -107,7 +108,13 @@ def next_data(files: tuple[int, ...], offset: int) -> int:
 
 def disk_usage(root: Path) -> int:
     """Return the bytes that the files below `root` take on the disk; hard links count once."""
+    return footprint(root).size_bytes
+
+
+def footprint(root: Path, enough_bytes: int | None = None) -> Footprint:
+    """Return the bytes and inodes that the files below `root` take, or stop at `enough_bytes`."""
     used = 0
+    inodes = 0
     linked = set()
     for entry in _files(root, raises_errors=False):
         try:
@@ -119,7 +126,10 @@ def disk_usage(root: Path) -> int:
                 continue
             linked.add((status.st_dev, status.st_ino))
         used += status.st_blocks * _BLOCK_BYTES
-    return used
+        inodes += 1
+        if enough_bytes is not None and used >= enough_bytes:
+            break
+    return Footprint(size_bytes=used, inodes=inodes)
 
 
 def remove_devices(root: Path) -> None:

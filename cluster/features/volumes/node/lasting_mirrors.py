@@ -74,6 +74,10 @@ class LastingMirrors:
         """Return the lasting mirror of a volume, if it has one."""
         return self._kept[name].mirror if name in self._kept else None
 
+    def names(self) -> list[str]:
+        """Return the volumes that have a lasting mirror."""
+        return list(self._kept)
+
     def idle(self) -> list[str]:
         """Return the volumes whose lasting mirror no transfer has or waits for."""
         free = (name for name, kept in self._kept.items() if not kept.lock.locked())

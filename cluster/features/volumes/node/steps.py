@@ -42,6 +42,7 @@ from cluster.features.volumes.node.local_volumes import (
 )
 from cluster.features.volumes.node.mirror import can_clone
 from cluster.features.volumes.node.programs import Send, check_rsync
+from cluster.features.volumes.node.running_steps import RunningSteps
 from cluster.features.volumes.node.transfer_source import TransferSource
 from cluster.features.volumes.node.transfer_target import TransferTarget
 from cluster.model.messages.node_step import NodeStep
@@ -73,6 +74,7 @@ class VolumeSteps:
         self.cleanups: list[Callable[[], Awaitable[None]]] = []
         self.report_change: Callable[[], None] = lambda: None
         self.room = RoomMaker()
+        self.running = RunningSteps()
         # Removes what is kept only while there is room, until so many bytes fit.
         self.give_way = ExtensionPoint[Callable[[int], Awaitable[None]] | None](None)
         self.pauses = ContainerPauses(engine)
@@ -130,7 +132,8 @@ class VolumeSteps:
         await self._is_recovered.wait()
         begin_s = time.monotonic()
         try:
-            result = await self._actions[type(step)].handler(step, received, send)
+            async with self.running.including(step):
+                result = await self._actions[type(step)].handler(step, received, send)
         except OSError as error:
             raise Unavailable(error.strerror or str(error) or repr(error)) from error
         except OverflowError as error:  # containers choose the times of files

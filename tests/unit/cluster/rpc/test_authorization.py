@@ -208,6 +208,7 @@ def test_workers_may_call_only_what_a_node_needs() -> None:
         "Logs/Publish",
         "Volumes/Report",
         "Volumes/RenewLease",  # for the caller's own node
+        "Volumes/DispensableBackups",  # of the caller's own node
         "Containers/Line",
         "Containers/Request",  # which the manager has ordered the caller to fetch
         "Certificates/Renew",

@@ -11,7 +11,6 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.features.backups.leader.pinned_runs import PinnedRuns
-from cluster.features.backups.node import free_space
 from cluster.features.backups.rules import extra_room, own_backups, pins
 from cluster.features.backups.rules.groups import BackupSet, groups_of
 from cluster.features.backups.rules.retention import expendable
@@ -141,9 +140,9 @@ async def test_extra_backups_give_way_to_a_restore_and_to_growing_data(
         return [hour for _, _, hour in days.kept()]
 
     async def after_watching() -> list[int]:
-        watch = asyncio.ensure_future(free_space.keep_free(directories, tmp_path / "images"))
+        watch = asyncio.ensure_future(space.run(tmp_path / "images"))
         async with asyncio.timeout(60):
-            while free_space._is_tight(disk, 0) or directories._giving_way.locked():
+            while space._spare.pressure(disk) or space._giving_way._turn.locked():
                 await asyncio.sleep(0.05)
         watch.cancel()
         return await hours()
@@ -152,7 +151,7 @@ async def test_extra_backups_give_way_to_a_restore_and_to_growing_data(
         (lab.a.data() / "file").write_bytes(os.urandom(MIB))
         await days.run(0, hour)
     assert list(days.kept().values()) == [*["recent"] * 5, "newest"]
-    directories = lab.b.backups.directories
+    space = lab.b.backups.free_space
     removals = lab.runs.removals
     node = lab.store.view().node("b")
     assert await removals.extra_bytes(node, but=node.backups[:1]) // MIB == 4
