@@ -16,6 +16,7 @@ import msgspec
 from cluster.features.backups.node.stored_backup import StoredBackup
 from cluster.model.volumes.volume import VolumeBackup
 from tools.lab.cluster import MANAGER, WORKERS, Cluster, lean, wait_for
+from tools.support.stored_backups import stored_file
 
 VOLUMES = ("kept_first", "kept_second")
 FAULTS = ("stackd of source", "stackd of target", "stackd of leader")
@@ -108,7 +109,7 @@ class BackupSoak:
             )  # after /proc/PID/root
             damaged = self.lab.enter(self.target, sys.executable, "-c", _DAMAGED, *inside).stdout
             assert not damaged.strip(), damaged
-            first, second = (int((StoredBackup(one).tree / "n").read_text()) for one in directories)
+            first, second = (int(stored_file(one, "n").read_text()) for one in directories)
         finally:
             self.lab.thaw(self.target)
         assert first - second in (0, 1), (first, second)

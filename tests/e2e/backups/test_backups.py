@@ -14,6 +14,7 @@ from cluster.features.backups.rules.retention import DAY_NS
 from cluster.runtime.clock import SystemClock
 from tools.lab.cluster import MANAGER, WORKERS, Cluster, lean, wait_for
 from tools.soak.backups import VOLUMES, BackupSoak
+from tools.support.stored_backups import stored_backups, stored_names
 
 pytestmark = pytest.mark.timeout(900)  # many backup runs
 
@@ -167,8 +168,8 @@ def deploy(cluster: Cluster, services: dict[str, Any], volumes: dict[str, Any]) 
 
 def backed_up(soak: BackupSoak, host: int, volume: str) -> set[str]:
     """The names of the files in all backups of a volume on a host's disk."""
-    found = (soak.docker_dir(host) / "stackyard-copies").glob(f"{volume}/[!.]*/files/*")
-    return {one.name for one in found}
+    backups = stored_backups(soak.docker_dir(host) / "stackyard-copies" / volume)
+    return {name for backup in backups for name in stored_names(backup)}
 
 
 def test_the_highest_slots_are_scaled_away_and_keep_their_volumes_and_backups(

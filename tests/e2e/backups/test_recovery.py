@@ -16,6 +16,7 @@ from tools.lab.cluster import MANAGER, WORKERS, Cluster, idle, lean, wait_for
 from tools.lab.host import kill, members
 from tools.soak.recovery import RecoverySoak, newest_backups, workloads
 from tools.soak.volume_clients import Client
+from tools.support.stored_backups import stored_backups, stored_file
 
 pytestmark = pytest.mark.timeout(900)  # hosts are lost, and waited for
 
@@ -123,7 +124,8 @@ def test_a_node_out_of_reach_stops_only_what_asks_for_it_and_its_volumes_are_set
     assert f"If h{LOST} is only unreachable, the service may still run" in said
     failed = cluster.stack("backup", "restore", "far_rows", code=1)
     assert "the next task tries again" in failed.stderr
-    [kept] = lab.host(SPARE).directory.glob("data/stackyard-copies/far_left/*/files/log")
+    [backup] = stored_backups(lab.host(SPARE).directory / "data/stackyard-copies/far_left")
+    kept = stored_file(backup, "log")
     for name in ("pair", "dumped", "auto"):
         wait_for(f"{name} to run again", partial(is_back, name))
     assert run("pair", "cat /left/log /eu_right/log", SPARE) == "start\n" * 4

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from tools.lab.cluster import HOSTS, MANAGER, WORKERS, Cluster, lean, wait_for
+from tools.support.stored_backups import stored_backups, stored_file, stored_names
 
 HOME, KEEPER = WORKERS
 BACKED_UP = {"backups": 1, "every": "1h"}
@@ -76,9 +77,6 @@ def verify(cluster: Cluster, name: str) -> str:
 def test_a_database_is_verified_on_a_clone_and_a_damaged_file_turns_it_red(
     cluster: Cluster, tmp_path: Path
 ) -> None:
-    def on_keeper(script: str) -> str:
-        return cluster.lab.enter(KEEPER, "sh", "-c", script).stdout
-
     cluster.load_images("guestbook")
     (tmp_path / "secret").write_text("only-for-the-test")
     check = {"test": ["CMD", "sh", "-c", CHECK], "interval": "3s", "retries": 20}
@@ -99,28 +97,28 @@ def test_a_database_is_verified_on_a_clone_and_a_damaged_file_turns_it_red(
     deploy(cluster, file)
     [live] = cluster.wait_running("tested_db", 1)
     cluster.enter(live, "touch", "/cache/live")
-    files = f"{backups_dir(cluster, KEEPER)}/tested_data/*/files"
+    backups = cluster.lab.path_in(KEEPER, backups_dir(cluster, KEEPER)) / "tested_data"
     wait_for(
         "a backup",
         lambda: any(
             one["Kept"] for one in listed(cluster)["Copies"] if one["Name"] == "tested_data"
         ),
     )
-    assert on_keeper(f"grep ready {files}/data/*.pid"), "it has waited for the database"
+    status = stored_file(stored_backups(backups)[0], "data/postmaster.pid").read_text()
+    assert "ready" in status, "it has waited for the database"
 
     said = verify(cluster, "tested_data")
     assert "verified: all checksums are right and its service is healthy on a clone" in said
     assert verified(cluster, "tested_data").endswith(" ago")
-    assert not on_keeper(f"find {files} -name from-the-test")
+    names = (name for backup in stored_backups(backups) for name in stored_names(backup))
+    assert not any(name.endswith("from-the-test") for name in names)
     assert cluster.container_ids("tested_db") == {live.id}
     assert not cluster.lab.engine(KEEPER, "GET", "/volumes")["Volumes"]
 
-    # as a failing disk does it: size and time stay
-    on_keeper(
-        f"for f in {files}/data/base/1/PG_VERSION; do t=$(stat -c %y $f);"
-        ' printf X | dd of=$f conv=notrunc; touch -d "$t" $f; done'
-    )
-    assert "is damaged: data/base/1/PG_VERSION" in verify(cluster, "tested_data")
+    for backup in stored_backups(backups):  # as a failing disk does it: the size stays
+        with stored_file(backup, "data/postgresql.conf").open("r+b") as damaged:
+            damaged.write(b"X")
+    assert "is damaged: data/postgresql.conf" in verify(cluster, "tested_data")
     assert verified(cluster, "tested_data").startswith("FAILED ")
     doctor = cluster.stack("cluster", "doctor", code=1).stdout
     assert "volume tested_data: its restore test of" in doctor

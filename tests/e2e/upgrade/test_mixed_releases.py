@@ -20,6 +20,7 @@ from tools.lab.lab import Lab
 from tools.lab.programs import released_checkout, released_client
 from tools.lab.warm_start import WarmStarts
 from tools.soak.proxy import ON_WORKERS, get
+from tools.support.stored_backups import stored_backups, stored_file
 from tools.workloads.checkouts import Checkout, on
 from tools.workloads.deploying_machines import laptop
 from tools.workloads.proxy_lab import IMAGE, Authority, import_caddy, set_names
@@ -261,7 +262,7 @@ class Shop:
 
     def _backups(self, source: int, target: int) -> list[StoredBackup]:
         backups = self._docker_dirs[target] / f"stackyard-copies/shop_data{source}"
-        return [StoredBackup(directory) for directory in backups.glob("[!.]*")]
+        return [StoredBackup(directory) for directory in stored_backups(backups)]
 
 
 def large_file(stage: str) -> bytes:
@@ -272,7 +273,7 @@ def large_file(stage: str) -> bytes:
 def has_stage(backup: StoredBackup, stage: str) -> bool:
     """Whether a backup has the small file and the large one that a stage has written."""
     with suppress(FileNotFoundError):  # the next backup has replaced it
-        if (backup.tree / "stage").read_text() != stage:
+        if stored_file(backup.directory, "stage").read_text() != stage:
             return False
         [large] = backup.large_files()
         return backup.segment(large.segments[0]).read().data == large_file(stage)

@@ -47,8 +47,12 @@ from cluster.runtime.computation import compute
 from cluster.runtime.log import log
 from cluster.runtime.state_waits import wait_for_state
 from cluster.runtime.task_group import run_beside
+from cluster.store.reached_release import has_reached
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction
+
+PAGES_RELEASE: Final = "0.8.0"
+"""From this release on, nodes make, keep and restore backups of format 3."""
 
 _WATCH_PAUSE_S: Final = 1.0  # a command may run for hours
 _MIRROR_INTERVALS: Final = 2  # a lasting mirror outlives a missed run
@@ -217,7 +221,12 @@ class Freezer:
         self, source: Node, name: str, run_id: str, *, allows_blocks: bool
     ) -> FrozenVolume:
         """Return the digest and the size of a frozen volume."""
-        step = steps.Describe(volume=name, transfer_id=run_id, allows_blocks=allows_blocks)
+        step = steps.Describe(
+            volume=name,
+            transfer_id=run_id,
+            allows_blocks=allows_blocks,
+            allows_pages=allows_blocks and has_reached(self._store.view(), PAGES_RELEASE),
+        )
         return await self._requests.ask(source, step, FrozenVolume, timeout_s=TRANSFER_TIMEOUT_S)
 
     async def _dump(

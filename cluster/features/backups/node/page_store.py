@@ -24,6 +24,7 @@ from collections.abc import Collection, Iterable, Iterator, Set
 from pathlib import Path
 from typing import Final
 
+from cluster.engine.directory_trees import write_out
 from cluster.features.backups.node import pages
 from cluster.features.backups.node.checksums import checksum_of
 from cluster.features.backups.node.pages import DIGEST_BYTES, Entry
@@ -85,12 +86,12 @@ class PagedBackup:
     def __init__(self, backup: Path) -> None:
         """Use the directory of a backup, which lies beside the volume's other backups."""
         self._backup = backup
-        self._store = backup.with_name(_STORE)
+        self.store = backup.with_name(_STORE)
         self.contents_path = backup / _CONTENTS
 
     def pages(self) -> list[Page]:
         """Return the pages that the contents list names, even if that is damaged."""
-        return [Page(self._store, digest) for digest in _named_by(self._backup)]
+        return [Page(self.store, digest) for digest in _named_by(self._backup)]
 
     def readable_pages(self) -> list[Page]:
         """Return the `pages`; none if the backup has an earlier format, or is gone."""
@@ -117,16 +118,16 @@ class PagedBackup:
         Path(page.entries_path).write_bytes(encoded)
         return page
 
-    def publish(self, name: str) -> Path:
-        """Move the new pages, which are on the disk, to the others; give the backup its name."""
+    def store_new_pages(self) -> None:
+        """Write the new pages to the disk, and move them to the others."""
         new_pages = self._backup / _NEW_PAGES
+        write_out(new_pages)
         with _locked(self._backup.parent):
-            self._store.mkdir(exist_ok=True)
+            self.contents_path.stat()  # raises if the run has ended, and its pages are going
+            self.store.mkdir(exist_ok=True)
             for page in list(new_pages.iterdir()):
-                _move_page(page, self._store / page.name)
+                _move_page(page, self.store / page.name)
             new_pages.rmdir()
-            _sync(self._store)
-            return self._backup.rename(self._backup.with_name(name))
 
     def check(self, checked: Iterable[Page]) -> dict[bytes, int]:
         """Read pages with all their files, and mark those that are damaged or share that.
@@ -178,7 +179,7 @@ class PagedBackup:
     def release(self) -> None:
         """Remove the pages that no other backup names, as this one is being removed."""
         volume = self._backup.parent
-        if not self._store.exists():
+        if not self.store.exists():
             return
         with _locked(volume):
             self.contents_path.unlink(missing_ok=True)
@@ -189,12 +190,12 @@ class PagedBackup:
                 (page / _ENTRIES).unlink(missing_ok=True)  # first, so that it counts as missing
                 shutil.rmtree(page, ignore_errors=True)
             with contextlib.suppress(OSError):  # other backups have pages
-                self._store.rmdir()
+                self.store.rmdir()
 
     def _all_files(self) -> Iterator[tuple[Page, os.DirEntry[str]]]:
-        for name in _names_in(self._store):
+        for name in _names_in(self.store):
             with contextlib.suppress(OSError, ValueError):  # it is removed meanwhile, or no page
-                page = Page(self._store, bytes.fromhex(name))
+                page = Page(self.store, bytes.fromhex(name))
                 with os.scandir(page.directory) as files:
                     yield from ((page, file) for file in list(files))
 
@@ -255,10 +256,12 @@ def _move_page(new: Path, stored: Path) -> None:
 def _unnamed_pages(volume: Path, but: Collection[Path]) -> list[Path]:
     """Return the pages that no backup names `but` these; none if a list cannot be read."""
     named = set[bytes]()
-    for name in _names_in(volume):
-        if volume / name not in but:
+    seen = set[str]()
+    while names := set(_names_in(volume)) - seen:  # a backup may get its name meanwhile
+        seen |= names
+        for backup in {volume / name for name in names}.difference(but):
             try:
-                named.update(_named_by(volume / name))
+                named.update(_named_by(backup))
             except FileNotFoundError, NotADirectoryError:  # it has no pages
                 continue
             except OSError:

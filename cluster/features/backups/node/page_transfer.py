@@ -170,6 +170,7 @@ async def receive_changes(
     if not has_arrived:
         await other.wait_for_end()  # or the source might never learn of it
         raise FailedPrecondition("a file differs from its checksum after the transfer")
+    await in_thread(incoming.paged.store_new_pages)
 
 
 async def _receive_pages(receiver: _Receiver, numbers: Sequence[int], other: Messages) -> bool:

@@ -72,11 +72,15 @@ class StoredBackup:
 
     @property
     def tree(self) -> Path:
-        """The directory with all names, attributes and small files; format 3 has none."""
+        """The directory with all names, attributes and small files; in format 3, as pages."""
+        if self.is_paged:
+            return self.paged.store
         return self.directory / (TREE if (self.directory / TREE).is_dir() else FILES)
 
     def path_of(self, name: bytes) -> Path:
         """Return the path of a file in the `tree`, unless a link of a container lies on the way."""
+        if self.is_paged:
+            raise FileNotFoundError(name)
         tree = self.tree.resolve()
         path = tree / os.fsdecode(name)
         if not path.is_relative_to(tree) or Path(os.path.realpath(path.parent)) != path.parent:

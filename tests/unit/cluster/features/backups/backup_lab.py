@@ -39,6 +39,7 @@ from tests.support.memory_store import MemoryStore
 from tests.support.volume_trees import MIB, digest
 from tests.unit.cluster.features.volumes.volume_nodes import FakeNode
 from tools.support.builders import counting_ids, make_cluster, make_node, make_service
+from tools.support.stored_backups import stored_file
 
 NAMES = ("data", "logs")
 
@@ -137,16 +138,21 @@ class Lab:
         """The backups without the extra ones, which nodes keep only while they have room."""
         return [(node, backup) for node, backup in self.backups(name) if not backup.is_extra]
 
-    def files(self, node: str, backup: VolumeBackup) -> Path:
-        return (
-            self.nodes[node].engine.root.parent
-            / f"stackyard-copies/{backup.volume}/{backup.id}/files"
-        )
+    def stored(self, node: str, backup: VolumeBackup) -> StoredBackup:
+        top = self.nodes[node].engine.root.parent / "stackyard-copies"
+        return StoredBackup(top / backup.volume / backup.id)
+
+    def file(self, node: str, backup: VolumeBackup, name: str = "file") -> Path:
+        """Where a backup has the content of a small file."""
+        return stored_file(self.stored(node, backup).directory, name)
+
+    def digest(self, node: str, backup: VolumeBackup) -> Any:
+        return _digest_of(self.stored(node, backup))
 
     def newest(self) -> list[Any]:
         """The digests of the newest backups of one moment; they agree with their checksums."""
         found = backup_sets(self.store.view(), self.names)[0]
-        stored = [StoredBackup(self.files(found.node.id, one).parent) for one in found.backups]
+        stored = [self.stored(found.node.id, one) for one in found.backups]
         assert not any(one.damaged_files() for one in stored)
         return [_digest_of(one) for one in stored]
 
@@ -168,8 +174,6 @@ class Lab:
 
 
 def _digest_of(backup: StoredBackup) -> Any:
-    if not backup.is_blockwise:
-        return digest(backup.tree)
     with TemporaryDirectory() as clone, ThreadPoolExecutor(1) as thread:
         thread.submit(asyncio.run, backup.clone(Path(clone))).result()
         return digest(Path(clone))

@@ -96,7 +96,7 @@ async def back_up(lab: Lab) -> VolumeBackup:
 
 
 def stored(lab: Lab, backup: VolumeBackup) -> StoredBackup:
-    return StoredBackup(lab.files("b", backup).parent)
+    return lab.stored("b", backup)
 
 
 def used_bytes(lab: Lab) -> int:
@@ -222,11 +222,6 @@ async def test_files_of_every_shape_come_back_on_both_nodes(lab: Lab) -> None:
         assert await taken(lab, backup) == digest(data)
     assert await verify(lab, backup) == ""
 
-    part = lab.b.engine.root.parent / "part"
-    part.mkdir()
-    await stored(lab, backup).clone(part, stored(lab, backup).tree / "d")
-    assert (part / "deep/other").read_bytes() == large.read_bytes()
-
     before = digest(data)
     write(large, 0, b"ruined")
     await restore(lab, backup)
@@ -251,8 +246,9 @@ async def test_a_clone_reaches_another_disk_and_takes_no_room_on_one_xfs(
     if run(("mount", "-o", "loop", image, disk), check=False).returncode:
         pytest.skip("needs loop devices and XFS in the kernel")
     try:
-        run(("cp", "-a", backup.directory, disk / "backup"), check=True)
-        for name, source in (("far", backup), ("near", StoredBackup(disk / "backup"))):
+        run(("cp", "-a", backup.directory.parent, disk / "backups"), check=True)
+        near = StoredBackup(disk / "backups" / backup.directory.name)
+        for name, source in (("far", backup), ("near", near)):
             (disk / name).mkdir()
             free_bytes = shutil.disk_usage(disk).free
             await source.clone(disk / name)
@@ -397,7 +393,7 @@ FURTHER_FAULT = pytest.mark.variant(
     [
         "full disk",
         pytest.param("receive blocks", marks=FURTHER_FAULT),
-        pytest.param("copy", marks=FURTHER_FAULT),
+        pytest.param("receive pages", marks=FURTHER_FAULT),
         "publish",
     ],
 )
@@ -464,7 +460,6 @@ async def test_plain_files_are_followed_by_a_blockwise_backup(
     scatter(lab, 1)
     blockwise = await back_up(lab)
     assert (blockwise.is_blockwise, lab.newest()) == (True, lab.present())
-    assert not lab.files("b", blockwise).exists(), "its holes must not pass for the files"
 
 
 @needs_root
@@ -531,7 +526,7 @@ async def test_damage_costs_only_its_file_until_the_next_run_repairs_it(
     bad = "small" if part == "small file" else "file"
     path = segment.index_path if part == "index" else segment.blocks_path
     if bad == "small":
-        path = kept.tree / bad
+        path = lab.file("b", first, bad)
     times = path.stat()
     write(path, 0, b"rot")
     os.utime(path, ns=(times.st_atime_ns, times.st_mtime_ns))
@@ -582,11 +577,10 @@ async def test_the_backups_of_release_0_5_0_are_restored(lab: Lab, node: str) ->
 
 @needs_root
 async def test_a_backup_is_restored_without_a_file_that_was_deleted_from_it(lab: Lab) -> None:
-    """The manual advises that for a small file which the disk cannot read."""
     for name in ("good", "unreadable"):
         (lab.a.data() / name).write_text(name)
     backup = await back_up(lab)
-    (stored(lab, backup).tree / "unreadable").unlink()
+    lab.file("b", backup, "unreadable").unlink()
     state = lab.store.view()
     source = source_on_node("data", choose_backups(state, "data", backup.id, None))
     plan = plan_pairs(source, [VolumePair("data", "copy", {})], state.node("a"))

@@ -11,7 +11,7 @@ from cluster.features.backups.rules import plans
 from cluster.features.backups.rules.groups import backup_sets, current_backups, last_backup_at
 from cluster.features.backups.rules.restore_tests import due_restore_tests
 from cluster.features.backups.rules.stack_runs import sets_at
-from cluster.features.backups.steps import NoteRun, SumBackup
+from cluster.features.backups.steps import NoteRun, ReceivePages
 from cluster.features.volumes.node.handlers import plain
 from cluster.features.volumes.steps import Freeze
 from cluster.locality.homes import forget_home, homes_of, set_home
@@ -21,6 +21,7 @@ from stack.engine_api.backup_policy import BackupPolicy
 from tests.support.root_mark import needs_root
 from tests.unit.cluster.features.backups.backup_days import HOUR_NS, days, size_bytes
 from tools.support.builders import make_task
+from tools.support.stored_backups import stored_names
 
 __all__ = ["days", "size_bytes"]
 
@@ -97,7 +98,7 @@ def unreadable(lab):
 
 def too_large(lab):
     for node in (lab.b, lab.c):
-        fail_on(node, SumBackup, DiskFull("the disk has no room"))
+        fail_on(node, ReceivePages, DiskFull("the disk has no room"))
 
 
 def too_slow(lab):
@@ -127,7 +128,7 @@ async def test_a_volume_that_fails_is_left_out_and_the_whole_run_stays(lab, days
     days.at += HOUR_NS
     assert (await lab.back_up()).startswith("logs was left out: ")
     older, newer = lasting(lab, "data")
-    assert (lab.files("b", newer) / "newer").exists()
+    assert "newer" in stored_names(lab.stored("b", newer).directory)
     assert lab.newest() == whole
 
     lab.a.mark("down")

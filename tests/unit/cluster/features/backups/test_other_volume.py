@@ -98,7 +98,7 @@ async def test_backup_runs_go_on_and_spare_the_backup_that_is_being_read(lab: La
 @pytest.mark.slow
 async def test_a_damaged_backup_leaves_no_volume(lab: Lab) -> None:
     await lab.back_up()
-    (lab.files(*lab.backups()[0]) / "file").write_text("rot")
+    lab.file(*lab.backups()[0]).write_text("rot")
     with pytest.raises(ClusterError, match="backup of volume data is damaged"):
         await restore(lab)
     assert "copy" not in homes_of(lab.store.view())

@@ -21,7 +21,7 @@ from cluster.features.backups.rules import groups, keepers
 from cluster.features.backups.rules.groups import desired_backups
 from cluster.features.backups.rules.lost_volumes import choose_backups
 from cluster.features.backups.rules.retention import expendable
-from cluster.features.backups.steps import ReceiveBackup, VerifyChecksums
+from cluster.features.backups.steps import ReceivePages, VerifyChecksums
 from cluster.features.volumes.node.handlers import Action, plain
 from cluster.features.volumes.steps import Measure
 from cluster.locality.homes import homes_of, set_home
@@ -74,7 +74,7 @@ async def test_the_last_backup_of_each_day_stays_and_shares_its_files(lab: Lab, 
         ("b", 3, 1): "recent",
         ("b", 3, 2): "newest",
     }
-    assert len({(lab.files(*one) / "file").stat().st_ino for one in lab.backups()}) == 1
+    assert len({lab.file(*one).stat().st_ino for one in lab.backups()}) == 1
     assert days.findings() == []
     await days.run(50)
     assert list(days.kept()) == [("b", 2, 5), ("b", 3, 2), ("b", 50, 12)], "an outage costs one"
@@ -230,7 +230,7 @@ async def test_a_restore_that_fails_changes_nothing(lab: Lab, days: Days, why: s
     backup_id = await days.run(0)
     await days.run(1)
     if why == "is damaged":
-        (lab.files(*lab.backups("logs")[0]) / "written").write_text("rot")
+        lab.file(*lab.backups("logs")[0], "written").write_text("rot")
     elif why == "which is down":
         lab.b.mark("down")
     elif why == "a dump":
@@ -266,9 +266,9 @@ FULL_IN_WORDS_OF_RSYNC = FailedPrecondition("rsync: write failed: No space left 
 
 def limit_disk(lab: Lab, most: int, refusal: ClusterError = FULL) -> None:
     """Let b refuse a backup while it has so many of `data`, and c any."""
-    usual = lab.b.steps._actions[ReceiveBackup]
+    usual = lab.b.steps._actions[ReceivePages]
 
-    async def receive(step: ReceiveBackup, *streams: Any) -> object:
+    async def receive(step: ReceivePages, *streams: Any) -> object:
         if len(await lab.b.backups.directories.list("data")) >= most:
             raise refusal
         return await usual.handler(step, *streams)
@@ -276,7 +276,7 @@ def limit_disk(lab: Lab, most: int, refusal: ClusterError = FULL) -> None:
     async def measure(_: Measure) -> Measures:
         return Measures(room_bytes=0)
 
-    lab.b.steps.handle(Action(ReceiveBackup, receive), plain(Measure, measure))
+    lab.b.steps.handle(Action(ReceivePages, receive), plain(Measure, measure))
     lab.c.mark("down")
 
 

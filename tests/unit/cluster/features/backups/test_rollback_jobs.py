@@ -204,7 +204,7 @@ async def test_nothing_is_copied_in_the_outage_and_the_undo_has_the_last_write(s
 
 async def test_a_damaged_backup_stops_nothing(site: Site) -> None:
     await site.release()
-    (site.lab.files(*site.lab.backups()[0]) / "text").write_text("evil")
+    site.lab.file(*site.lab.backups()[0], "text").write_text("evil")
     before = site.db
     with pytest.raises(FailedPrecondition, match="damaged"):
         await site.roll_back(1)

@@ -24,7 +24,6 @@ from cluster.features.backups.findings import backup_findings
 from cluster.features.backups.leader import deliveries
 from cluster.features.backups.leader.offsite import OffsiteBackups
 from cluster.features.backups.leader.runs import BackupRuns
-from cluster.features.backups.node.checksums import damaged_files
 from cluster.features.backups.rules import keepers, offsite_jobs, plans
 from cluster.features.backups.rules import offsite as offsite_rules
 from cluster.features.backups.rules.groups import (
@@ -85,12 +84,13 @@ async def test_only_changes_travel_and_nothing_for_an_unchanged_volume(lab: Lab)
 @needs_root
 @pytest.mark.slow
 @pytest.mark.parametrize("change", ["same size and time", "link broken", "mode"])
-async def test_changes_that_rsync_passes_over_arrive(lab: Lab, change: str) -> None:
+async def test_changes_that_keep_the_size_and_time_arrive(lab: Lab, change: str) -> None:
     file, twin = lab.a.data() / "file", lab.a.data() / "twin"
     os.link(file, twin)
     assert await lab.back_up() == ""
-    [(node, backup)], times = lab.backups(), file.stat()
-    former = (lab.files(node, backup) / "file").open("rb")
+    [(node, backup)] = lab.backups()
+    times = file.stat()
+    before = digest(lab.a.data())
     if change == "same size and time":
         lab.change()
         os.utime(file, ns=(times.st_atime_ns, times.st_mtime_ns))
@@ -99,9 +99,8 @@ async def test_changes_that_rsync_passes_over_arrive(lab: Lab, change: str) -> N
         shutil.copy2(file, twin)
     else:
         file.chmod(0o600)
-    with former:
-        assert await lab.back_up() == ""
-        assert os.fstat(former.fileno()).st_mode == times.st_mode, "the last backup is not written"
+    assert await lab.back_up() == ""
+    assert lab.digest(node, backup) == before, "the last backup is not written"
     assert lab.newest() == lab.present()
 
 
@@ -110,8 +109,8 @@ async def test_changes_that_rsync_passes_over_arrive(lab: Lab, change: str) -> N
 @pytest.mark.parametrize(
     ("who", "action", "count"),
     [
-        *(("a", action, 1) for action in ("lend", "freeze", "describe", "push")),
-        *(("b", action, 2) for action in ("copy", "sums", "publish", "mark", "drop")),
+        *(("a", action, 1) for action in ("lend", "freeze", "describe", "send pages")),
+        *(("b", action, 2) for action in ("receive pages", "publish", "mark", "drop")),
         ("leader", "publish", 2),
     ],
 )
@@ -167,7 +166,7 @@ async def test_the_backup_of_a_volume_that_was_made_anew_stays_beside_the_new_on
     for _ in range(2):
         assert await lab.back_up() == ""
     assert lab.newest() == lab.present()
-    assert digest(lab.files(node, old)) == before
+    assert lab.digest(node, old) == before
     [finding] = lab.findings()
     assert "volume data has got another directory" in finding
     await lab.runs.removals.remove("data", only_left=True)
@@ -207,11 +206,11 @@ async def test_another_node_takes_over_and_the_surplus_goes(lab: Lab) -> None:
 async def test_a_damaged_backup_is_sent_anew(lab: Lab) -> None:
     await lab.back_up()
     [(node, backup)] = lab.backups()
-    file = lab.files(node, backup) / "file"
+    file = lab.file(node, backup)
     times = file.stat()
     file.write_bytes(bytes(2 * MIB))
     os.utime(file, ns=(times.st_atime_ns, times.st_mtime_ns))
-    assert damaged_files(file.parent, file.parent.with_name("checksums")) == ["file"]
+    assert lab.stored(node, backup).damaged_files() == ["file"]
     await lab.nodes[node].backups.directories.write(replace(backup, is_damaged=True))
     await lab.report()
     assert await lab.back_up() == ""
@@ -340,7 +339,7 @@ async def test_backups_of_a_volume_that_was_moved_and_removed_are_not_replaced(l
     lab.store.put(with_volume)  # it reports the new one
     assert await lab.back_up() == ""
     assert (node, old) in lab.backups()
-    assert digest(lab.files(node, old)) == before
+    assert lab.digest(node, old) == before
 
 
 async def test_a_new_dump_command_enters_no_container_of_other_settings(lab: Lab) -> None:
