@@ -19,7 +19,7 @@ Event = Callable[[Site], None]
 
 PEAK_SHARE = 4 / 3
 BACKUPS = 50
-DEFAULT_BACKUPS = 10
+DEFAULT_BACKUPS = 5
 FIRST_BACKUP_S = 60
 CHECK_RETRIES = 3
 CHECK_INTERVAL_S = 30
@@ -140,7 +140,7 @@ def break_at_backup(site: Site) -> None:
 
 
 def default_backups(site: Site) -> None:
-    """A file without a block for backups gets ten, and then the disks of all nodes fill."""
+    """A file without a block for backups gets five, and then the disks of all nodes fill."""
     site.record.is_lossless = True
     site.launch(Release(has_uploads=True))
     side = site.side
