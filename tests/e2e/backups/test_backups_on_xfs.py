@@ -82,3 +82,4 @@ def test_a_restore_has_each_write_up_to_one_moment(on_xfs: Cluster) -> None:
     assert before <= len(restored) <= after
     log = (cluster.lab.host(SOURCE).directory / "stackd.log").read_text()
     assert "a mirror differs from its digests" not in log
+    assert "cannot follow changes" not in log

@@ -8,6 +8,7 @@ memory or by asynchronous I/O makes no event at all, so the opening of a file is
 
 import errno
 import os
+import stat
 import struct
 from collections import defaultdict
 from collections.abc import Iterator
@@ -101,6 +102,9 @@ class Watch:
         status = os.fstat(directory)
         if status.st_dev != self._device:
             raise OSError("the volume has a subvolume")
+        # An overlay makes such a directory. Older kernels report no writes to its upper files.
+        if name.endswith(b"/work") and not stat.S_IMODE(status.st_mode):
+            raise OSError("the volume has an overlay file system")
         if len(self._directories) >= self._max_directories:
             raise OSError("the volume has too many directories")
         self._directories[status.st_ino] = name

@@ -1,5 +1,6 @@
 """After one walk, a mirror looks only at what the kernel names, and still shows one moment."""
 
+import asyncio
 import contextlib
 import os
 import shutil
@@ -21,7 +22,10 @@ from tests.support.volume_trees import MIB, digest
 from tests.unit.cluster.features.volumes import volume_writer
 from tests.unit.cluster.features.volumes.rsync_pair import by_rsync
 from tests.unit.cluster.features.volumes.test_mirror import patch
+from tests.unit.cluster.features.volumes.transfer_lab import lab
 from tools.support.random_cases import seeds, variants_after
+
+__all__ = ["lab"]
 
 RECENT_S = 0.03  # more than a tick of the file system's clock
 OLD_FILES = 50
@@ -177,6 +181,27 @@ def test_all_files_are_looked_at_beyond_a_limit(root, mirror, looks, limit, monk
 
 
 @needs_root
+def test_a_volume_with_an_overlay_is_walked_whole(root, mirror, looks):
+    """As under Docker in Docker; older kernels report no writes through the overlay."""
+    merged = root.with_name("merged")
+    for directory in (merged, root / "upper", root / "helper"):
+        directory.mkdir()
+    options = f"lowerdir={root}/old,upperdir={root}/upper,workdir={root}/helper"
+    if subprocess.run(
+        ("mount", "-t", "overlay", "-o", options, "x", merged), check=False
+    ).returncode:
+        pytest.skip("needs overlay file systems")
+    try:
+        mirror.begin_transfer(is_move=False)
+        update(mirror)
+        looks.clear()
+        update(mirror, is_quiet=True)
+    finally:
+        subprocess.run(("umount", "--lazy", merged), check=True)
+    assert b"2" in looks
+
+
+@needs_root
 def test_an_overflow_of_the_kernels_queue_is_noticed(root, mirror, monkeypatch):
     queue_length = int(Path("/proc/sys/fs/fanotify/max_queued_events").read_text())
     if queue_length >= file_events.MAX_EVENTS:
@@ -235,6 +260,22 @@ def test_an_update_ends_with_its_transfer_and_spoils_no_key(root, mirror, monkey
     update(mirror)
     assert digest(mirror.files) == digest(root)
     assert set(copied) == {b"./swapped/a", b"./swapped/b"}
+
+
+@needs_root
+async def test_a_transfer_walks_through_a_busy_volume_once(lab, looks, monkeypatch):
+    monkeypatch.setattr(volume_mirror, "RECENT_NS", int(RECENT_S * 10**9))
+    lab.a.engine.run("1")
+    (lab.a.data() / "old").mkdir()
+    (lab.a.data() / "old/2").touch()
+    await asyncio.sleep(2 * RECENT_S)
+    with program(lab.a.data(), "memory = mapped(Path('file'))"):
+        await lab.save()
+        assert (looks.count(b"2"), lab.a.engine.pauses) == (1, ["1"])
+    lab.a.engine.users.clear()
+    looks.clear()
+    assert not (await lab.move()).error
+    assert looks.count(b"2") == 1
 
 
 @needs_root
