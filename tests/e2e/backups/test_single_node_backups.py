@@ -44,12 +44,14 @@ def check_a_plain_file(cluster: Cluster) -> None:
     cluster.stack("rollback", "plain", "--with-data", "--stable", "0")
     assert releases() == ["stackyard/test:1"] * 2
 
+    stored = cluster.lab.host(1).directory / "data/stackyard-copies/plain_data"
+    assert any(stored.glob("[!._]*"))
     cluster.stack("rm", "plain")
     cluster.stack("volume", "rm", "--yes", "plain_data")
     assert "plain_data" not in cluster.stack("cluster", "doctor", code=None).stdout
     release(cluster, "stackyard/hello:1", "plain")
     assert releases() == ["stackyard/hello:1"]
-    wait_for("the backups to go", lambda: not cluster.rows("backup", "ls"))
+    wait_for("the backups to go", lambda: not any(stored.glob("[!._]*")))
     cluster.stack("rm", "plain")
     cluster.stack("volume", "rm", "--yes", "plain_data")
 
