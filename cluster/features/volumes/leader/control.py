@@ -150,11 +150,10 @@ class VolumeControl:
         check_free(self._store.view(), name)
 
         def forget(tx: Transaction) -> None:
-            # The node may have reported the removal by now, which has ended the home.
+            forget_home(tx, name, node.id)
             if home is not None and home.node_id == node.id:
                 for note in self.on_removal:
                     note(tx, name, home)
-            forget_home(tx, name, node.id)
 
         with contextlib.ExitStack() as undisturbed:
             for keep_out in self.around_removal:

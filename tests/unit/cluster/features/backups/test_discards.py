@@ -15,6 +15,7 @@ from cluster.features.backups.rules.shrinking import shrink_warning
 from cluster.features.backups.stale_findings import stale_findings
 from cluster.locality.homes import forget_home, hold_volume, homes_of, set_home
 from cluster.model.ids import NodeId
+from cluster.model.volumes.offsite import Destination, Offsite, Saved
 from cluster.model.volumes.volume import VolumeHold, VolumeHome
 from cluster.runtime.clock import SystemClock
 from cluster.store.backup_pins import pins_in
@@ -62,7 +63,7 @@ def is_deployment_refused(site: DefaultSite) -> bool:
     tx = Transaction(site.state, SystemClock().now())
     tx.create(service("db", data=PLAIN))
     change = ServiceChange(site.state, tx.state, "shop", names=("db",))
-    return any("although it has a backup" in loss.text for loss in empty_volumes(change))
+    return any("although it has" in loss.text for loss in empty_volumes(change))
 
 
 def warnings(site: DefaultSite) -> list[str]:
@@ -84,6 +85,18 @@ async def test_default_backups_go_with_the_volume_and_not_with_the_stack(
     assert not warnings(site)
     assert await backups_after_tidying(site) == 0
     assert not pins_in(site.state)
+
+
+async def test_default_snapshots_do_not_keep_a_removed_volume_from_starting_empty(
+    site: DefaultSite,
+) -> None:
+    assert await site.lab.back_up() == ""
+    await site.remove_stack()
+    there = Destination(url="/backups", password="a password")
+    offsite = Offsite(destination=there, key="", line=1, keep={}, saved={"data": Saved(at=1)})
+    site.lab.store.put(replace(site.state.cluster, offsite=offsite))
+    await remove_volume(site)
+    assert not is_deployment_refused(site)
 
 
 @pytest.mark.parametrize("reason", ["policy", "manual", "vanished", "lost"])
