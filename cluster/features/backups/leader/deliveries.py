@@ -19,6 +19,7 @@ from cluster.features.backups.leader.freezes import Failures, Freezer, Frozen
 from cluster.features.backups.leader.removals import Removals
 from cluster.features.backups.leader.staging import examine_backup
 from cluster.features.backups.rules import keepers, plans, retention
+from cluster.features.backups.rules.default_room import NoSpareRoom
 from cluster.features.backups.rules.groups import (
     BackupGroup,
 )
@@ -94,19 +95,23 @@ class Deliveries:
             taken = [node_id for names in together for node_id in made.get(names, ())]
             own = targets(self._store.view(), group, frozen.source)
             nodes = keepers.common_first(own, [possible[names] for names in together], taken)
+            nodes = frozen.room.in_order(group, nodes)
             made[group.names] = {}
             with failures.of(group):
                 await self._deliver_group(frozen, nodes, made[group.names], report)
             if nodes and not made[group.names] and len(frozen.records) > 1:
                 made[group.names] = await self._deliver_singly(frozen, nodes, failures, report)
+            elif isinstance(failures.get(group.names), NoSpareRoom):
+                failures.leave_out(next(iter(frozen.records)), failures.pop(group.names))
+                failures.sum_up(group)
         return made
 
     async def _deliver_singly(
         self, frozen: Frozen, nodes: Sequence[Node], failures: Failures, report: Report
     ) -> Made:
-        """Send the volumes of a group that no node has taken together, the smallest first."""
+        """Send the volumes of a group that no node has taken together, one by one."""
         made: Made = {}
-        for record in sorted(frozen.records.values(), key=lambda record: record.size_bytes):
+        for record in frozen.room.by_claim(frozen.records.values()):
             single = frozen._replace(records={record.volume: record})
             with_others = [node for node in nodes if node.id in made]
             sent: Made = {}
@@ -114,7 +119,9 @@ class Deliveries:
                 await self._deliver_group(single, with_others or nodes, sent, report)
             for node_id, backups in sent.items():
                 made.setdefault(node_id, []).extend(backups)
-        if made:
+        if not failures.unfit.keys().isdisjoint(frozen.records):
+            del failures[frozen.group.names]  # the run may be whole without those
+        if made or frozen.group.names not in failures:
             failures.sum_up(frozen.group)
         return made
 
@@ -135,6 +142,9 @@ class Deliveries:
                 errors.append(error)
             if len(made) >= group.backups:
                 return  # spare nodes have stood in for those that failed
+        lacks = [error for error in errors if isinstance(error, NoSpareRoom)]
+        if lacks and len(frozen.records) == 1 and not made:
+            raise NoSpareRoom(lacks)
         if errors:
             raise FailedPrecondition(plans.error_text(errors))
 
@@ -172,10 +182,13 @@ class Deliveries:
         while True:
             try:
                 return await self.deliver(group, frozen, node)
+            except NoSpareRoom:  # the node has removed all that a default volume outranks
+                raise
             except ClusterError as error:
                 if can_clean_up and keepers.is_lack_of_room(error):
                     can_clean_up = False
                     await self._removals.clean_up(node)
+                    await self._removals.make_room(node, max(0, growth_bytes))
                     continue
                 if not older or not keepers.is_lack_of_room(error):
                     raise
@@ -199,8 +212,9 @@ class Deliveries:
         node = state.node(node.id) or node
         expect = steps.ExpectBackups(volumes=tuple(frozen.records), transfer_id=run_id)
         async with self._requests.begun(node, expect):
-            for name, described in frozen.records.items():
-                basis = keepers.basis_on(state, node, name)
+            for described in frozen.room.by_claim(frozen.records.values()):
+                name = described.volume
+                basis = self._removals.basis_on(node, name)
                 record = await self._record_for(node, basis, frozen.source, described)
                 if (
                     basis
@@ -216,9 +230,10 @@ class Deliveries:
                     )
                     made.append(steps.RenewBackup(volume=name, transfer_id=basis.id, record=same))
                 else:
-                    sent = await self._send(
-                        frozen.source, node, record, (basis.id,) if basis else ()
-                    )
+                    async with frozen.room.for_backup(node, record, basis):
+                        sent = await self._send(
+                            frozen.source, node, record, (basis.id,) if basis else ()
+                        )
                     made.append(steps.PublishBackup(volume=name, transfer_id=run_id, record=sent))
             for step in made:
                 await self._requests.carry_out(node, step, timeout_s=NODE_TIMEOUT_S)

@@ -26,7 +26,9 @@ from msgspec.structs import replace
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, PauseTimeout, Unavailable
 from cluster.features.backups import steps
+from cluster.features.backups.leader.default_room import Measured, RunRoom
 from cluster.features.backups.rules import generations, partial_runs, pauses, plans
+from cluster.features.backups.rules.default_room import NoSpareRoom
 from cluster.features.backups.rules.groups import BackupGroup, group_of, volumes_in
 from cluster.features.backups.rules.stack_runs import dependencies_first
 from cluster.features.volumes.leader.key_saves import save_keys
@@ -66,6 +68,7 @@ class Frozen(NamedTuple):
     run_id: str
     taken_at: Timestamp
     records: Mapping[str, VolumeBackup]  # without the volumes that were left out
+    room: RunRoom
 
 
 class Failures(dict[tuple[str, ...], ClusterError]):
@@ -73,11 +76,22 @@ class Failures(dict[tuple[str, ...], ClusterError]):
 
     Attributes:
         left_out: why the run goes on without single volumes, by their names.
+        room: that of the run's default volumes.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, room: RunRoom) -> None:
         super().__init__()
+        self.room = room
         self.left_out: dict[str, ClusterError] = {}
+
+    @property
+    def unfit(self) -> dict[str, NoSpareRoom]:
+        """The default volumes that were left out for lack of room; a run is whole without them."""
+        return {name: why for name, why in self.left_out.items() if isinstance(why, NoSpareRoom)}
+
+    def leave_out(self, name: str, error: ClusterError) -> None:
+        """Go on without a volume."""
+        self.left_out.setdefault(name, self.room.judged(name, error))
 
     @contextmanager
     def leaving_out(self, *names: str) -> Iterator[None]:
@@ -86,12 +100,15 @@ class Failures(dict[tuple[str, ...], ClusterError]):
             yield
         except ClusterError as error:
             for name in names:
-                self.left_out.setdefault(name, error)
+                self.leave_out(name, error)
 
     def sum_up(self, group: BackupGroup) -> None:
         """Let a group count as failed if some of its volumes were left out."""
-        if errors := {name: self.left_out[name] for name in group.only(self.left_out).names}:
-            self[group.names] = partial_runs.failure_of(group, errors)
+        fitting = group.only(group.members.keys() - self.unfit.keys())
+        if not fitting.names:
+            self[group.names] = self.unfit[group.names[0]]
+        elif errors := {name: self.left_out[name] for name in fitting.only(self.left_out).names}:
+            self[group.names] = partial_runs.failure_of(fitting, errors)
 
     @contextmanager
     def of(self, group: BackupGroup) -> Iterator[None]:
@@ -119,7 +136,7 @@ class _Run(NamedTuple):
     def rest_of(self, group: BackupGroup) -> BackupGroup:
         """Return the volumes of a group with which the run goes on."""
         names = group.members.keys() - self.failures.left_out.keys()
-        is_partial = len(names) < len(group.names)
+        is_partial = len(names) < len(group.members.keys() - self.failures.unfit.keys())
         is_mere_retry = self.due is not None and self.due.isdisjoint(names)
         return group.only(() if is_partial and is_mere_retry else names)
 
@@ -164,6 +181,7 @@ class Freezer:
         self._clock = clock
         self._new_id = new_id
         self.mirrored: dict[str, NodeId] = {}
+        self._measured: dict[str, Measured] = {}  # the default volumes that lack room
         self._common_timeouts: dict[_CommonPause, BackupPause] = {}
 
     @asynccontextmanager
@@ -213,9 +231,19 @@ class Freezer:
             for group in failures.spared(groups):
                 if records := await self._accept(run, group):
                     source = run.sources[group.names]
-                    frozen.append(Frozen(group, source, run.id, run.taken_at, records))
+                    frozen.append(
+                        Frozen(group, source, run.id, run.taken_at, records, failures.room)
+                    )
                 failures.sum_up(group)
             yield frozen
+
+    def failures_for(
+        self, groups: Sequence[BackupGroup], asked: Set[str] = frozenset()
+    ) -> Failures:
+        """Return those of a new run; default volumes need no spare room if a user has `asked`."""
+        members = (member for group in groups for member in group.members.items())
+        names = {name for name, desired in members if desired.is_default}
+        return Failures(RunRoom(self._store, self._requests, names - asked, self._measured))
 
     async def describe(
         self, source: Node, name: str, run_id: str, *, allows_blocks: bool
@@ -250,13 +278,21 @@ class Freezer:
 
     async def _keep_mirrors(self, run: _Run, group: BackupGroup, unshared: Set[str]) -> None:
         source = run.sources[group.names]
-        for name in run.to_pause(group):
+        room = run.failures.room
+        for name in sorted(run.to_pause(group), key=lambda name: room.size_bytes(name) or 0):
             mirror: TransferStep = KeepMirror(volume=name, transfer_id=run.id)
             if name not in unshared:
                 self.mirrored[name] = source.id
                 keep_s = _MIRROR_INTERVALS * group.every_ns / SECOND_NS + NODE_TIMEOUT_S
-                mirror = steps.LendMirror(volume=name, transfer_id=run.id, keep_s=keep_s)
+                mirror = steps.LendMirror(
+                    volume=name,
+                    transfer_id=run.id,
+                    keep_s=keep_s,
+                    default_bytes=room.size_bytes(name),
+                )
             with run.failures.leaving_out(name):
+                holding = room.for_mirror(source, name, run.id, is_lasting=name not in unshared)
+                await run.mirrors.enter_async_context(holding)
                 await run.mirrors.enter_async_context(self._requests.begun(source, mirror))
 
     async def _save_keys(self, run: _Run, groups: Sequence[BackupGroup]) -> None:

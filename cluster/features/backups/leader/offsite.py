@@ -20,6 +20,7 @@ from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import ClusterError, FailedPrecondition, Unavailable
 from cluster.features.backups import steps
 from cluster.features.backups.leader.control import BackupControl
+from cluster.features.backups.leader.default_room import Route
 from cluster.features.backups.leader.freezes import Failures, Frozen
 from cluster.features.backups.leader.offsite_deletions import OffsiteDeletions
 from cluster.features.backups.leader.offsite_destination import DestinationSetup
@@ -35,7 +36,7 @@ from cluster.features.backups.rules.groups import (
     by_run,
 )
 from cluster.features.backups.rules.health import groups_to_save
-from cluster.features.backups.rules.partial_runs import due_volumes
+from cluster.features.backups.rules.partial_runs import due_volumes, source_of_group
 from cluster.features.backups.rules.plans import error_text
 from cluster.features.registry.storage.image_store import ImageStore
 from cluster.features.volumes.leader.control import VolumeControl
@@ -144,7 +145,9 @@ class OffsiteBackups:
                 self._retries[names[0]] = retries[names].after_failure(now_s)
                 with suppress(ClusterError):
                     if setting is not None:
-                        await self._note(setting, names, error=text)
+                        state = self._store.view()
+                        others = [n for n in names if not rules.lacks_room_to_upload(state, n)]
+                        await self._note(setting, others, error=text)
         finally:
             self._busy.difference_update(job.names)
         return "; ".join(dict.fromkeys(_printable(str(failure)) for failure in failures.values()))
@@ -232,7 +235,8 @@ class OffsiteBackups:
             if rules.the_offsite(self._store.view()).destination != setting.destination:
                 raise Unavailable("the destination has changed meanwhile")
 
-        failures = Failures()
+        freezer = self._runs.freezer
+        failures = freezer.failures_for(job.groups, set(job.names if is_ordered else ()))
         lines: dict[str, Timestamp] = {}
         async with self._turns.offsite_runs.turn(job.names, report), AsyncExitStack() as held:
             setting = rules.the_offsite(self._store.view(), writes=True)
@@ -246,12 +250,18 @@ class OffsiteBackups:
             due = None
             if not is_ordered:
                 due = due_volumes(state, job.groups, rules.last_snapshot_at, self._clock.now())
-            freezer = self._runs.freezer
+            routes = []
+            for group in job.groups:
+                with suppress(ClusterError):  # the freezer says why
+                    routes.append(Route(group, source_of_group(state, group, self._clock.now())))
+            failures.left_out |= await failures.room.admit(routes)
             async with freezer.frozen(job.groups, failures, take_turn, unshared, due) as run:
                 now = self._clock.now()
                 for frozen in run:
                     with failures.of(frozen.group):
                         lines |= await self._upload_group(setting, frozen, now, failures)
+            for name, error in failures.unfit.items():
+                await self._note(setting, (name,), error=error.text)
             for group in job.groups:
                 with failures.of(group):
                     for name in group.only(lines).names:

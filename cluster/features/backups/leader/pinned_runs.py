@@ -67,14 +67,14 @@ class PinnedRuns:
                     raise
                 obstacle = str(error)
         if obstacle or keep_s == 0:
-            await self._runs.run_now(names, report)
+            await self._runs.run_now(names, report, insists=True)
             if obstacle:
                 report(f"warning: the next backup may replace this one, as {obstacle}")
             return
         until = after(now, (keep_s or DEFAULT_KEEP_S) * SECOND_NS)
         pin = BackupPin(id=self._new_id(), occasion="manual", made_at=now, until=until)
         try:
-            await self._runs.run_now(names, report, partial(self._pin, pin, names))
+            await self._runs.run_now(names, report, partial(self._pin, pin, names), insists=True)
         except ClusterError:
             stored = pins.find_pin(self._store.view(), pin.id)
             if stored is not None and stored.moments.keys() == set(stored.unnamed):

@@ -18,16 +18,18 @@ from functools import partial
 from typing import Final
 
 from cluster.dispatcher.node_requests import NodeRequests
-from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, Unavailable
+from cluster.errors import RUN_AGAIN, ClusterError, DiskFull, FailedPrecondition, Unavailable
 from cluster.features.backups import steps
+from cluster.features.backups.leader.default_room import Route
 from cluster.features.backups.leader.deliveries import Deliveries, Made, Targets
 from cluster.features.backups.leader.freezes import Failures, Freezer, Frozen
 from cluster.features.backups.leader.giving_way import GivingWay
 from cluster.features.backups.leader.removals import Removals
 from cluster.features.backups.leader.turns import Turns, silent
-from cluster.features.backups.rules import generations, keepers, plans
+from cluster.features.backups.rules import default_room, generations, keepers, plans
 from cluster.features.backups.rules.groups import (
     BackupGroup,
+    lacks_room,
     last_backup_at,
     volumes_in,
 )
@@ -95,6 +97,7 @@ class BackupRuns:
         *,
         left_out: Mapping[str, ClusterError] = {},
         apart: Set[str] = frozenset(),
+        insists: bool = False,
     ) -> None:
         """Back up the groups of volumes in one run, after any run of theirs that is under way.
 
@@ -102,7 +105,11 @@ class BackupRuns:
         is no error. `pin` is called for each group once a node has its backups, before another run
         could replace them. Volumes that are `left_out` count as failed for the given reason.
 
+        Default volumes without room are left out, and their homes say why. If a user `insists`,
+        these groups may take more than the spare room of the disks.
+
         Raises:
+            DiskFull: a group has only such volumes.
             ClusterError: no run can begin, or it has failed.
         """
         asked = plans.groups_to_back_up(self._store.view(), names, self._clock.now())
@@ -114,12 +121,19 @@ class BackupRuns:
                 raise Unavailable("the volumes of the service have changed meanwhile", RUN_AGAIN)
             async with self._with_peers(asked, apart) as groups:
                 errors = await self._run_and_record(
-                    groups, report, keepers.requested_targets, pin, left_out=left_out
+                    groups,
+                    report,
+                    keepers.requested_targets,
+                    pin,
+                    left_out=left_out,
+                    insisted=set(volumes if insists else ()),
                 )
                 for group in asked:
                     if error := errors[group.names]:
                         name = next(name for name in names if name in group.members)
-                        raise FailedPrecondition(f"the backup of volume {name} failed: {error}")
+                        is_unfit = all(lacks_room(self._store.view(), one) for one in group.names)
+                        kind = DiskFull if is_unfit and not insists else FailedPrecondition
+                        raise kind(f"the backup of volume {name} failed: {error}")
                 # The user's next command must see them.
                 await self._until_reported([one for one in groups if not errors[one.names]])
         for pause in long_pauses(self._store.view(), asked):
@@ -214,10 +228,13 @@ class BackupRuns:
         due: Set[str] | None = None,
         *,
         left_out: Mapping[str, ClusterError] = {},
+        insisted: Set[str] = frozenset(),
     ) -> dict[tuple[str, ...], str]:
         state = self._store.view()
         began_at = max(plans.next_moment(state, group, self._clock.now()) for group in groups)
-        errors = await self._back_up(groups, report, targets, pin, due, left_out=left_out)
+        errors = await self._back_up(
+            groups, report, targets, pin, due, left_out=left_out, insisted=insisted
+        )
         ended_s = self._clock.monotonic_s()
         for group in groups:
             lacks_nodes = not keepers.has_targets(state, group)
@@ -243,21 +260,27 @@ class BackupRuns:
         due: Set[str] | None = None,
         *,
         left_out: Mapping[str, ClusterError] = {},
+        insisted: Set[str] = frozenset(),
     ) -> dict[tuple[str, ...], str]:
         """Renew the backups of groups; return what has gone wrong with each, "" if nothing has."""
-        failures = Failures()
+        failures = self.freezer.failures_for(groups, insisted | left_out.keys())
         failures.left_out.update(left_out)
+        routes = []
         for group in groups:
             with failures.of(group):
                 state = self._store.view()
-                if not targets(state, group, source_of_group(state, group, self._clock.now())):
+                source = source_of_group(state, group, self._clock.now())
+                if not (nodes := targets(state, group, source)):
                     raise FailedPrecondition(keepers.lack_of_nodes(group, 0))
+                routes.append(Route(group, source, nodes))
+        failures.left_out |= await failures.room.admit(routes)
         if possible := failures.spared(groups):
             turn = self.turns.transfers.turn(volumes_in(possible), report)
             async with AsyncExitStack() as held:  # keeps the turn once the freezer has taken it
                 take_turn = partial(held.enter_async_context, turn)
                 async with self.freezer.frozen(possible, failures, take_turn, due=due) as run:
                     made = await self.deliveries.deliver_run(run, failures, report, targets)
+                await self._note_room(failures, made)
                 for frozen in run:
                     with failures.of(frozen.group):
                         await self._conclude(frozen, made, report, pin)
@@ -267,6 +290,15 @@ class BackupRuns:
                 log.warning("a backup run failed", volumes=",".join(names), error=error.text)
         errors = {names: plans.error_text([error]) for names, error in failures.items()}
         return {group.names: errors.get(group.names, "") for group in groups}
+
+    async def _note_room(self, failures: Failures, made: Mapping[tuple[str, ...], Made]) -> None:
+        deliveries = (backups for by_node in made.values() for backups in by_node.values())
+        names = {backup.volume for backups in deliveries for backup in backups}
+        fitted = [name for name in sorted(names) if lacks_room(self._store.view(), name)]
+        if failures.unfit or fitted:
+            note = partial(default_room.note_room, unfit=failures.unfit, fitted=fitted)
+            with contextlib.suppress(Unavailable, FailedPrecondition):  # the next run tries again
+                await self._store.update(note)
 
     async def _conclude(
         self, frozen: Frozen, made: Mapping[tuple[str, ...], Made], report: Report, pin: Pin | None
