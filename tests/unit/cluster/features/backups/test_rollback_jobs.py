@@ -351,7 +351,7 @@ async def test_a_dry_run_refuses_only_what_cannot_fit(small_disk: Path, site: Si
     lab = site.lab
     await site.release()
     plan = data_rollbacks.plan_revision(lab.store.view(), site.target(1))
-    await lab.a.backups._remove_mirror("data")
+    await lab.a.steps.lasting.remove("data")
     with site.file.with_name("growth").open("wb") as file:
         os.posix_fallocate(file.fileno(), 0, room_at(small_disk))
         [warning] = await lab.control.restores.room.check(plan)
