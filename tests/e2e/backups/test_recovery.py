@@ -116,7 +116,7 @@ def test_a_node_out_of_reach_stops_only_what_asks_for_it_and_its_volumes_are_set
     run("auto", "echo unsaved >> /fenced/log", LOST)
     cluster.wait_for_node(LOST, "down")
     run("pair", "echo later >> /left/log", LOST)
-    wait_for("the offer", lambda: "`stack backup restore far_left` restores it" in reason("pair"))
+    wait_for("the offer", lambda: "far_left far_rows` restores it" in reason("pair"))
     assert f"old, on h{SPARE}" in cluster.stack("status", "far", code=None).stdout
 
     assert "far_eu_right" in cluster.stack("backup", "restore", "far_left", code=2).stderr
