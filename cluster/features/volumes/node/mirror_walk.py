@@ -172,7 +172,7 @@ class Walk:
         self._update_other_links()
         self._check_placed(watch, events)
         # A second look within a live update could upset the patches that the first one has noted.
-        return watch.is_complete or not self._is_quiet
+        return not (trail.is_lost and self._is_quiet)
 
     def _search_open_files(self) -> None:
         self._trail.open_files = find_open_files()
