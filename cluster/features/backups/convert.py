@@ -12,7 +12,13 @@ from cluster.features.backups.rules.anonymous import anonymous_with
 from cluster.features.backups.rules.discards import is_spare
 from cluster.features.backups.rules.expiry import expiry_of
 from cluster.features.backups.rules.groups import desired_backups, group_of, left_backups
-from cluster.features.backups.rules.health import Health, healths, is_untested, offsite_statuses
+from cluster.features.backups.rules.health import (
+    INCOMPLETE,
+    Health,
+    healths,
+    is_untested,
+    offsite_statuses,
+)
 from cluster.features.backups.rules.obstacles import obstacles, owner_name
 from cluster.features.backups.rules.pins import kept_as, pins_of_backup
 from cluster.features.backups.rules.retention import (
@@ -28,6 +34,7 @@ from cluster.model.nodes.node import Node
 from cluster.model.services.cron import time_text
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volumes.offsite import Saved
+from cluster.model.volumes.unsaved_keys import unsaved_text
 from cluster.model.volumes.volume import VolumeBackup
 from cluster.store.discarded_backups import is_discarded
 from cluster.store.state import ClusterState
@@ -87,6 +94,9 @@ def _health_json(
     if warning is not None and not trouble:
         trouble = warning.problem
         error = warning.remedy
+    if health.home.unsaved_keys and not trouble:  # the doctor passes over a cache with `save ""`
+        trouble = INCOMPLETE
+        error = unsaved_text(health.home.unsaved_keys)
     shown = {
         "Wanted": health.group.backups,
         "Every": health.group.every_ns,

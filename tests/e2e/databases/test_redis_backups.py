@@ -62,11 +62,12 @@ def test_redis_comes_back_with_the_keys_that_it_had_at_the_backup(project: Check
     add_keys(project, 3, "off")
     ask(project, "guarded", f"-p 7000 {LOGIN} set key 1")
     settings = ask(project, "cache", "config get '*' | sort")
-    first = project.type("stack backup run keys_cache keys_off keys_guarded")
+    project.type("stack backup run keys_cache keys_off keys_guarded")
     assert has_saved(project, "guarded")
     assert " ok" in state_of(project, "cache")
     assert ask(project, "cache", "config get '*' | sort") == settings
     assert "incomplete" in state_of(project, "off")
+    assert 'it has `save ""`' in project.type("stack backup ls keys_off")
     assert not has_saved(project, "off")
     assert not [text for text in project.findings() if "keys_off" in text]
 
@@ -84,7 +85,6 @@ def test_redis_comes_back_with_the_keys_that_it_had_at_the_backup(project: Check
     add_keys(project, 5)
     project.type(f"stack backup restore --yes keys_cache --id {backup_id}")
     assert keys(project) == 3
-    assert 'it has `save ""`' in first
 
 
 @pytest.mark.variant(of="test_redis_comes_back_with_the_keys_that_it_had_at_the_backup")

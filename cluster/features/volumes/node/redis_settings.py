@@ -37,7 +37,7 @@ _SETTING: Final = re.compile(
     r"^[ \t]*((?:requirepass|user|include|aclfile|save)[ \t].*)", re.MULTILINE
 )
 _PASSWORD_VARIABLE: Final = re.compile(r"(REDIS|VALKEY|KEYDB|REDICT)\w*(PASS|PWD|AUTH)")
-_VARIABLE: Final = re.compile(r"\$(?:\{(\w+)(?::?[-?][^}]*)?\}|(\w+))")
+_VARIABLE: Final = re.compile(r"\$(?:\{(\w+)(?::?[-?][^}$]*)?\}|(\w+))")
 _PRINTED_FILE: Final = re.compile(r"(?:\bcat\s+|\$\(<\s*)[\"']?([^\s\"'`);|]+)")
 
 
