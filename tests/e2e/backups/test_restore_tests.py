@@ -91,7 +91,7 @@ def test_a_database_is_verified_on_a_clone_and_a_damaged_file_turns_it_red(
     }
     file = {
         "services": {"db": db, "other": {**lean(), "secrets": ["other"]}},
-        "volumes": {"data": {"x-stack": BACKED_UP}, "cache": {}},
+        "volumes": {"data": {"x-stack": BACKED_UP}, "cache": {"x-stack": {"backups": 0}}},
         "secrets": {name: {"file": str(tmp_path / "secret")} for name in ("own", "other")},
     }
     deploy(cluster, file)
