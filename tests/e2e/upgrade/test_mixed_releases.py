@@ -148,6 +148,32 @@ def test_spread_replicas_stay_until_a_user_chooses_a_copy(cluster: Cluster) -> N
     assert not errors()
 
 
+def test_a_stored_stack_gets_default_backups_at_its_next_deployment(cluster: Cluster) -> None:
+    def warnings() -> list[str]:
+        found = cluster.findings(code=None)
+        return [one["Text"] for one in found if "before backups were the default" in one["Text"]]
+
+    def backed_up() -> list[str]:
+        return [row["Volume"] for row in cluster.rows("backup", "ls") if row["State"] == "ok"]
+
+    db = {**lean(), "command": ["sh", "-c", STAY], "volumes": ["data:/data", "index:/index"]}
+    volumes = {"data": {}, "index": {"x-stack": {"backups": 0}}}
+    file = cluster.compose_file({"services": {"db": db}, "volumes": volumes})
+    old_stack(cluster, "deploy", "-c", file, *AT_ONCE, "shop")
+    containers = cluster.containers()
+    for host in HOSTS:
+        upgrade(cluster, host)
+    old_stack(cluster, "deploy", "-c", file, *AT_ONCE, "shop")
+    assert warnings()
+    assert not cluster.rows("backup", "ls")
+
+    cluster.stack("deploy", "-c", file, *AT_ONCE, "shop")
+    assert not warnings()
+    assert wait_for("a backup", backed_up, limit_s=90, pause_s=1) == ["shop_data"]
+    assert [row["Volume"] for row in cluster.rows("backup", "ls")] == ["shop_data"]
+    assert cluster.containers() == containers
+
+
 class Shop:
     """A web server, a cron job, and on each worker a volume with backups on both other nodes."""
 
