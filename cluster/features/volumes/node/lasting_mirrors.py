@@ -212,11 +212,11 @@ async def using(mirror: Mirror, *, is_move: bool) -> AsyncIterator[None]:
 
 def _free_directory(root: Path) -> Path:
     """Make a directory for a lasting mirror; a borrower may still have the usual one."""
-    for number in count():
-        directory = root.with_name(f"{LASTING_MIRROR}-{number}" if number else LASTING_MIRROR)
-        with contextlib.suppress(FileExistsError):
-            directory.mkdir(mode=0o700)
-            break
+    directory = root.with_name(LASTING_MIRROR)
+    numbers = count(1)
+    while directory.exists():
+        directory = root.with_name(f"{LASTING_MIRROR}-{next(numbers)}")
+    directory.mkdir(mode=0o700)
     return directory
 
 

@@ -6,6 +6,7 @@ the size and the times of a file or directory, so it changes with them.
 
 import struct
 from collections import defaultdict
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
@@ -24,7 +25,7 @@ _pack: Final = _KEY.pack
 
 
 class KeySet:
-    """A set of hashes that takes 10 MB for a million, where a `set` takes 70 MB."""
+    """A set of hashes that takes a fourth of the memory of a `set`."""
 
     def __init__(self, packed: bytes = b"") -> None:
         """Begin with the keys that `packed` of another set has returned."""
@@ -49,14 +50,15 @@ class KeySet:
         other._buckets[number] += packed
         return True
 
-    def packed(self) -> bytes:
-        """Return all keys."""
-        return b"".join(self._buckets.values())
+    def packed(self) -> Iterable[bytearray]:
+        """Return all keys, in pieces."""
+        return self._buckets.values()
 
 
-class _Stored(msgspec.Struct, frozen=True):
+class _Head(msgspec.Struct, frozen=True):
+    """The first line of the stored keys. If some are missing after it, their files are read."""
+
     boot_id: str
-    unchanged: bytes
     doubted: set[bytes]
 
 
@@ -103,15 +105,17 @@ class Memory:
         Nothing is synced: after a power cut, files of the mirror may have their times and lack
         their content, and the new boot ID tells so.
         """
-        stored = _Stored(_BOOT_ID.read_text(), self.unchanged.packed(), self.doubted)
-        path.write_bytes(msgspec.msgpack.encode(stored))
+        with path.open("wb") as file:
+            file.write(msgspec.json.encode(_Head(_BOOT_ID.read_text(), self.doubted)) + b"\n")
+            file.writelines(self.unchanged.packed())
 
     def load(self, path: Path) -> None:
-        """Take the keys from a file that `store` has written to its end since the last boot."""
+        """Take the keys from a file that `store` has written since the last boot."""
         try:
-            stored = msgspec.msgpack.decode(path.read_bytes(), type=_Stored)
-            if stored.boot_id == _BOOT_ID.read_text():
-                self.unchanged = KeySet(stored.unchanged)
-                self.doubted = stored.doubted
+            with path.open("rb") as file:
+                head = msgspec.json.decode(file.readline(), type=_Head)
+                if head.boot_id == _BOOT_ID.read_text():
+                    self.unchanged = KeySet(file.read())
+                    self.doubted = head.doubted
         except OSError, msgspec.DecodeError, struct.error:
             return
