@@ -211,7 +211,7 @@ class Year:
         return self._offset_s
 
     def _diagnose(self) -> str:
-        return self._cluster.stack("cluster", "doctor", check=False).stdout
+        return self._cluster.stack("cluster", "doctor", code=None).stdout
 
     def _check_visits(self) -> None:
         """Check that the database has answered each request of the year."""
