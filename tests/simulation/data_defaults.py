@@ -166,7 +166,8 @@ class DefaultSimulation(MishapSimulation):
             self._ledger.fail(FORBIDDEN_BACKUP, f"{name} is sent to {host}")
 
     def _on_restored(self, name: str, host: str) -> None:
-        if not self.cluster.is_user_restoring:
+        may_fail_over = name == f"{STACK}_fenced"  # by its own policy, which the ledger judges
+        if not (self.cluster.is_user_restoring or may_fail_over):
             self._ledger.fail(UNASKED_RESTORE, f"{name} on {host}")
         super()._on_restored(name, host)
 

@@ -34,6 +34,10 @@ def test_the_default_keeps_its_promises(seed_count: int, only_seed: int | None) 
         )
 
 
+def test_the_retries_of_a_failing_volume_do_not_delay_another_one() -> None:
+    assert failure_of(default_scenario_of(308), DefaultSimulation) is None
+
+
 def the_default_is_hourly(monkeypatch: pytest.MonkeyPatch) -> None:
     hourly = replace(default_policy.DEFAULT_POLICY, every_s=3600)
     monkeypatch.setattr(default_policy, "DEFAULT_POLICY", hourly)

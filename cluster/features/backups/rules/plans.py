@@ -186,6 +186,9 @@ def _wait_s(
         return every_s  # the clock was set back, so the ages of the backups say nothing
     if not (last.failures or last.lacked_nodes or is_settling(state, group, last, now_s)):
         return 0  # the nodes have reported its backups, so their ages decide
+    due_times = (last_backup_at(state, name) + group.every_ns for name in group.names)
+    if last.failures and any(last.began_at < due_at <= now for due_at in due_times):
+        return SETTLE_S  # a volume that fails must not delay one that has become due since
     return min(SETTLE_S * 2.0**last.failures, every_s)
 
 
