@@ -71,8 +71,8 @@ def test_the_json_of_volume_ls_keeps_its_words(cli: Cli, requests: list[str]) ->
     ("line", "sent"),
     [
         ("verify data", "POST volumes/data/prove"),
-        ("restore data -y", "POST volumes/data/recover"),
-        ("restore data --from-node h3 -y", "POST volumes/data/recover node=h3"),
+        ("restore data -y", "POST volumes/data/recover any_source=1"),
+        ("restore data --from-node h3 -y", "POST volumes/data/recover node=h3 any_source=1"),
         (
             "restore --offsite a b --id 1f --node h2 -y",
             "POST elsewhere/restore volumes=a,b generation=1f node=h2",
