@@ -50,6 +50,7 @@ class RedisSaves:
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
         self._forking = asyncio.Lock()  # two forks must not count on the same free memory
+        self._running: dict[RedisProcess, asyncio.Task[Unsaved | None]] = {}
         self._failed_forks: dict[RedisProcess, int] = {}  # with the time of the last save then
 
     async def save(self, step: SaveKeys) -> dict[str, Unsaved]:
@@ -69,7 +70,7 @@ class RedisSaves:
                 continue
             try:
                 async with asyncio.timeout_at(deadline_s):
-                    reason = await self._save(process, inspected)
+                    reason = await self._save_to_the_end(process, inspected)
             except TimeoutError:
                 reason = "slow"
             except OSError:
@@ -78,6 +79,21 @@ class RedisSaves:
                 log.info("redis has not saved", volume=volume, reason=reason)
                 unsaved[volume] = reason
         return unsaved
+
+    async def _save_to_the_end(self, process: RedisProcess, inspected: Json) -> Unsaved | None:
+        """Save, also if the step ends: a fork that fails unwatched stops the server's writes."""
+        while earlier := self._running.get(process):  # it lacks the newest keys
+            await asyncio.wait([earlier])
+
+        def forget(ended: asyncio.Task[Unsaved | None]) -> None:
+            del self._running[process]
+            if not ended.cancelled():
+                ended.exception()  # nobody may be waiting for it any more
+
+        running = asyncio.create_task(self._save(process, inspected))  # noqa: TID251 - see above
+        self._running[process] = running
+        running.add_done_callback(forget)
+        return await asyncio.shield(running)
 
     async def _save(self, process: RedisProcess, inspected: Json) -> Unsaved | None:
         if await in_thread(process.has_open_log):
