@@ -38,6 +38,7 @@ class _Deployment(SpecStruct, frozen=True, kw_only=True, gc=False):
     outgoing: tuple[str, ...] = ()
     named: tuple[str, ...] | None = None
     prune: bool = False
+    no_backups: frozenset[str] = frozenset()
     no_failover: frozenset[str] | None = None
     profile_images: tuple[str, ...] | None = None
     inputs: DeploymentInputs | None = None
@@ -105,6 +106,7 @@ def decode_deployment(body: bytes, version: ApiVersion) -> Deployment:
         outgoing=wanted.outgoing,
         named=wanted.named,
         prunes=wanted.prune,
+        no_backups=wanted.no_backups,
         no_failover=wanted.no_failover,
         profile_images=_checked_images(wanted.profile_images),
         inputs=wanted.inputs,

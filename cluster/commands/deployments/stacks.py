@@ -47,13 +47,14 @@ from cluster.model.services.secrets_configs import ConfigSpec, SecretSpec
 from cluster.model.services.service import Service, ServiceSpec
 from cluster.model.spec_struct import ObjectStruct, SpecStruct
 from cluster.model.stack import Rollout, stack_of
+from cluster.model.tasks.volume_mounts import mounts_of
 from cluster.model.units import DurationNs
 from cluster.orchestrator.rollout_outcome import has_failed
 from cluster.store.backup_pins import data_rollback_of
 from cluster.store.encryption import encryption_warnings
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
-from stack.engine_api.backup_policy import data_rollback_command
+from stack.engine_api.backup_policy import ALL_VOLUMES, data_rollback_command
 from stack.engine_api.deployment_inputs import DeploymentInputs
 from stack.engine_api.rollout_rules import AFTER_FAILURE, PRUNED
 
@@ -95,6 +96,7 @@ class Deployment(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     `no_failover` has the volumes for which the files say ``failover_after: never``. It is None
     unless the client tells what the files decline, so that their ``backups: 0`` is in the specs.
+    `no_backups` has the volumes with such a key that no spec shows.
     """
 
     networks: tuple[NetworkSpec, ...] = ()
@@ -105,6 +107,7 @@ class Deployment(ObjectStruct, frozen=True, kw_only=True, gc=False):
     outgoing: tuple[str, ...] = ()
     named: tuple[str, ...] | None = None
     prunes: bool = False
+    no_backups: frozenset[str] = frozenset()
     no_failover: frozenset[str] | None = None
     profile_images: tuple[str, ...] | None = None
     inputs: DeploymentInputs | None = None
@@ -210,8 +213,7 @@ def deploy_stack(
     for one in wanted.services:  # checked last, as the services may have swapped names
         with attempt("service", one.spec.name):
             tx.admit(one.spec, leaving)
-    if wanted.no_failover is not None:
-        _begin_default_backups(tx, name)
+    _note_default_backups(tx, name, wanted)
     pruned = {one.spec.name for one in unnamed} if wanted.prunes else set()
     change = ServiceChange(
         before,
@@ -220,6 +222,7 @@ def deploy_stack(
         names=tuple(one.spec.name for one in wanted.services),
         unnamed=None if wanted.named is None else unnamed,
         leaving=leaving | pruned,
+        no_backups=wanted.no_backups,
         no_failover=wanted.no_failover,
     )
     warnings += note_losses(tx, change)
@@ -260,11 +263,14 @@ def _end_request(tx: Transaction, name: str, wanted: Deployment) -> None:
         release_lease(tx, name, wanted.lease)
 
 
-def _begin_default_backups(tx: Transaction, name: str) -> None:
-    """Give all services of a stack the default, also those that have not changed."""
+def _note_default_backups(tx: Transaction, name: str, wanted: Deployment) -> None:
+    """Say which services of a stack have the default, also among those that have not changed."""
     for service in tx.state.services.find("stack", name):
-        if not service.has_default_backups:
-            tx.update(replace(service, has_default_backups=True))
+        sources = {ALL_VOLUMES, *(one.source for one in mounts_of(service.spec.task_template))}
+        is_recorded = service.has_default_backups or wanted.no_failover is not None
+        has_default = is_recorded and sources.isdisjoint(wanted.no_backups)
+        if has_default != service.has_default_backups:
+            tx.update(replace(service, has_default_backups=has_default))
 
 
 def _record_as_found(tx: Transaction, name: str, new_id: NewId) -> int:

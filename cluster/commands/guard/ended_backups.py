@@ -56,7 +56,7 @@ def ended_backups(change: ServiceChange) -> Iterator[Loss]:
         elif _gets_default(change.state, new):
             ended = list(_beyond_default(old, own, change.no_failover))
         else:
-            ended = list(_unasked(old, new, own, change.no_failover))
+            ended = list(_unasked(old, new, own, change))
         if ended:
             keys = ", ".join(dict.fromkeys(key for one in ended for key in one.key.split(", ")))
             text = (
@@ -110,12 +110,12 @@ def _unasked(
     old: Sequence[_Mounted],
     new: Sequence[_Mounted],
     own: Sequence[_Mounted],
-    no_failover: frozenset[str] | None,
+    change: ServiceChange,
 ) -> Iterator[_Ended]:
     """Yield what the `old` mounts have and the `new` ones lack; `own` are those of the stack."""
-    declines_failover = any(_declines(mounted, no_failover) for mounted in own)
+    declines_failover = any(_declines(mounted, change.no_failover) for mounted in own)
     if _is_on_nodes(old) and not _is_on_nodes(new):
-        if any(_turns_off(mounted, is_of_files=no_failover is not None) for mounted in own):
+        if any(_turns_off(mounted, change) for mounted in own):
             return  # without another key, that ends all
         yield _Ended("backups on other nodes", "backups: 0")
     elif _fails_over(old) and not _fails_over(new) and not declines_failover:
@@ -156,12 +156,12 @@ def _follows_dump(mounted: _Mounted) -> bool:
     return any(policy.is_wanted and policy.dump for policy in policies)
 
 
-def _turns_off(mounted: _Mounted, *, is_of_files: bool) -> bool:
+def _turns_off(mounted: _Mounted, change: ServiceChange) -> bool:
     """Whether the user has ended the backups of a volume, or of the named ones beside it."""
     named = mounts_of(mounted.service.spec.task_template) if mounted.use.is_anonymous else ()
     if mounted.policy.is_off or any(policy_of(mount).is_off for mount in named):
         return True
-    return not is_of_files and _declines(mounted, None)
+    return change.no_failover is None and _declines(mounted, change.no_backups or None)
 
 
 def _declines(mounted: _Mounted, sources: frozenset[str] | None) -> bool:

@@ -23,7 +23,8 @@ class ServiceChange(NamedTuple):
     names: tuple[str, ...]  # of the services that it creates or updates
     unnamed: Collection[Service] | None = None
     leaving: Collection[str] = ()  # services that are still in `state`, and are pruned next
-    no_failover: frozenset[str] | None = None  # see `Deployment`
+    no_backups: frozenset[str] = frozenset()  # see `Deployment`, also for the next one
+    no_failover: frozenset[str] | None = None
     is_rollback: bool = False
     one_off: Service | None = None  # the settings of a one-off task, which no stored service has
 

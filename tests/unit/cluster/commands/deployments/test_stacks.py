@@ -262,3 +262,10 @@ def test_a_stored_stack_gets_default_backups_from_a_client_that_records_declinin
     assert all(one.has_default_backups for one in cluster.state.services)
     assert cluster.service("db").spec_version == before[0].spec_version
     assert cluster.numbers() == before[1]
+
+
+def test_backups_that_only_the_request_declines_do_not_begin(cluster: Cluster) -> None:
+    cluster.deploy(new("db"), no_backups=frozenset({"other"}))
+    assert cluster.service("db").has_default_backups
+    cluster.deploy(no_backups=frozenset({"*"}))
+    assert not cluster.service("db").has_default_backups
