@@ -144,11 +144,14 @@ def about_missing_data(listed: Json, succession: Succession, successor: Node) ->
     """Yield a line with the way out for each volume and path for which services still wait."""
     there = quote(node_name(successor))
     with_backups = {one["Name"] for one in listed.get("Copies", ()) if one["Kept"]}
+    of_members = {one["Name"] for one in listed.get("Copies", ()) if one.get("IsBehindMembers")}
     for name, volume in volumes_at_home(listed, succession.node_id).items():
         is_unneeded = any(volume.get(key) for key in ("IsRenewable", "IsDispensable", "IsIdle"))
         if volume["Services"] and not is_unneeded and name not in succession.sources:
             way_back = f"load an archive with `stack volume load {name} -i FILE --node {there}`"
-            if name in with_backups:
+            if name in of_members:
+                way_back = "other members replicate it, so restore no backup; copy their data"
+            elif name in with_backups:
                 way_back = f"restore one of `stack backup ls {name}` when that is possible"
             yield (
                 f"{', '.join(volume['Services'])} waits for volume {name}: {way_back}, or start"

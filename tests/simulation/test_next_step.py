@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from cluster.features.backups.convert import backups_json
 from cluster.features.backups.rules.offers import offer_findings
 from cluster.features.doctor.findings.services import service_findings
 from cluster.locality.homes import homes_of
@@ -199,8 +200,14 @@ def test_a_member_goes_back_only_together_with_all_others(shop: Shop, survivor: 
     deploy_on(shop, "h1", volumes, db=["rows:/rows"], **members)
     assert homes_of(shop.cluster.state)["shop_two"].node_name == survivor
     back_up(shop, "shop_one", "shop_two", "shop_rows")
+    forecast = shop.stack("cluster", "doctor", "--if-lost", "h1", code=1)
+    assert ("stack volume use shop_one" in forecast) == (survivor == "h2")
     lose(shop, "h1")
     is_warned = "shop_one must not go back to a backup" in shop.stack("status", "shop")
+    state = shop.cluster.state
+    listed = backups_json(state, shop.cluster.clock.now())
+    behind = [one["Name"] for one in listed if one.get("IsBehindMembers")]
+    assert behind == ["shop_one"] * is_warned, "`stack node add --replace` passes over these"
     if survivor == "h1":
         assert (the_command(shop)[2:], is_warned) == (["shop_one", "shop_rows", "shop_two"], False)
     else:

@@ -19,7 +19,8 @@ from cluster.features.backups.rules.health import (
     is_untested,
     offsite_statuses,
 )
-from cluster.features.backups.rules.obstacles import obstacles, owner_name
+from cluster.features.backups.rules.lost_sources import must_not_go_back
+from cluster.features.backups.rules.obstacles import obstacles, owner_name, owners_with_backups
 from cluster.features.backups.rules.pins import kept_as, pins_of_backup
 from cluster.features.backups.rules.retention import (
     reasons_of,
@@ -88,7 +89,8 @@ def _health_json(
 
     A warning about shrinking or a full disk is shown only if there is no other trouble.
     """
-    trouble = health.trouble(now)
+    is_only_node = health.is_alone and len(state.nodes) == 1  # which is no fault
+    trouble = "" if is_only_node else health.trouble(now)
     error = health.home.backup_error or health.gap
     warning = shrink_warning(state, health.group, health.name) or room_warning
     if warning is not None and not trouble:
@@ -105,6 +107,8 @@ def _health_json(
     }
     if health.group.is_default:
         shown["IsDefault"] = True
+    if must_not_go_back(state, health.name):
+        shown["IsBehindMembers"] = True
     if is_untested(state, health):
         shown["IsVerified"] = False
     if health.own_sets and not health.sets and not health.group.members[health.name].policy.offsite:
@@ -113,10 +117,10 @@ def _health_json(
 
 
 def _add_obstacles(state: ClusterState, items: _Items) -> None:
-    """Mark the volumes whose stack would not come back with its backups."""
+    """Mark the volumes whose stack would not come back with the backups that its file asks for."""
     owners = {name: owner_name(desired.service) for name, desired in desired_backups(state).items()}
     first_reasons: dict[str, str] = {}
-    for obstacle in obstacles(state, set(owners.values())):
+    for obstacle in obstacles(state, owners_with_backups(state)):
         first_reasons.setdefault(obstacle.owner, obstacle.reason)
     for name, owner in owners.items():
         if owner not in first_reasons or name not in homes_of(state):

@@ -38,7 +38,7 @@ def choose_sources(client: EngineClient, listed: Json, node_id: str) -> dict[str
     sources = {}
     for backups in listed["Copies"]:
         name = backups["Name"]
-        if name not in lost or lost[name].get("IsRenewable"):
+        if name not in lost or lost[name].get("IsRenewable") or backups.get("IsBehindMembers"):
             continue
         stack = (lost[name].get("Labels") or {}).get(NAMESPACE_LABEL, "")
         keepers = ("", *(kept["NodeID"] for kept in backups["Kept"]))

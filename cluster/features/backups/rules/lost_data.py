@@ -13,7 +13,12 @@ from cluster.features.backups.rules import groups
 from cluster.features.backups.rules.failover import check_target
 from cluster.features.backups.rules.health import healths
 from cluster.features.backups.rules.loss_trial import Trial
-from cluster.features.backups.rules.lost_sources import Source, losses_of, source_of
+from cluster.features.backups.rules.lost_sources import (
+    Source,
+    losses_of,
+    must_not_go_back,
+    source_of,
+)
 from cluster.features.backups.rules.lost_volumes import (
     age_of,
     best_place,
@@ -157,6 +162,9 @@ def _fate_of(
     offsite_at = saved.at if saved is not None else Timestamp(0)
     every = groups.restorable_sets(state, lost_with(state, name))
     others = [kept for kept in every if kept.node.id != trial.node.id]
+    if every and must_not_go_back(state, name):
+        text = "It must not go back to a backup. Its member can start empty, and copy from others."
+        return Fate(volume, "lost", text, f"stack volume use {quote(name)} NODE")
     if restore is not None and restore.source.on_nodes:
         chosen = best_place(state, name, restore.source.on_nodes)
         text = _about_backup(f"on {chosen.node.shown_name}", chosen.taken_at, now)

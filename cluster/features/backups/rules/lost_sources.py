@@ -98,6 +98,14 @@ def is_awaited(state: ClusterState, name: str) -> bool:
     return not (is_renewable(state, name) or is_dispensable(state, name))
 
 
+def must_not_go_back(state: ClusterState, name: str) -> bool:
+    """Whether a volume is lost, and other members that replicate its group still have theirs."""
+    if not is_awaited(state, name):
+        return False
+    group = storage_map(state).group_of(Storage("volume", name))
+    return _has_live_member(state, group, [one for one in group.volumes if is_awaited(state, one)])
+
+
 def node_with_data(state: ClusterState, name: str) -> Node | None:
     """Return the node that is ready and has the data of a volume; None if the volume is lost."""
     node = home_node(state, name)

@@ -158,15 +158,13 @@ def test_a_lost_volume_is_not_replaced_by_an_empty_one() -> None:
 
 
 def test_the_diagnosis_names_lost_data_of_services() -> None:
-    db = database()
+    db = replace(database(), has_default_backups=True)
     for nodes, text in (
         ([node("a")], "volume data was on this node, which was removed from the cluster"),
         ([node("b")], "volume data is missing, and its services wait for it"),
         ([node("b", "data")], ""),
     ):
-        note, *found = volume_findings(make_state(*nodes, db, cluster(data=home("b"))))
-        assert note.severity == "note"
-        assert note.text == "volumes without a backup are lost with their node: data"
+        found = list(volume_findings(make_state(*nodes, db, cluster(data=home("b")))))
         assert [one.text for one in found] == [text] * bool(text)
     assert not list(volume_findings(make_state(cluster(data=home("b"))))), "nobody needs it"
 

@@ -190,6 +190,7 @@ def test_one_node_is_no_fault_and_a_second_one_gets_a_backup_at_once() -> None:
     site.clock.advance(3600)
     assert due(site) == []
     assert problems(site) == [("note", "no backup would survive the loss of this node: shop_data")]
+    assert not site.listed()["Trouble"], "`stack volume ls` would warn of it each time"
     site.store.put(make_node("d"))
     assert due(site) == [("shop_data",)]
     assert problems(site) == []
