@@ -24,6 +24,9 @@ DISK_BYTES = 3000 * MIB
 SPARE_BYTES = DISK_BYTES // 4
 """The default leaves so much of a disk free."""
 
+SHORT_BYTES = DISK_BYTES * 15 // 100
+"""A node ends a copy once it sees that the spare room is cut into, and long before this is left."""
+
 GROWTH_BYTES = 200 * MIB
 ROOMS_BYTES = (SPARE_BYTES + GROWTH_BYTES // 2, GROWTH_BYTES - 10 * MIB)
 """A backup of the growth would cut into the spare room of the first, and fill the second."""
@@ -37,6 +40,7 @@ INTERVAL_S = 3600
 _BACKUP_LIMIT_S = 330
 """A run that has failed is repeated within the interval, by a clock that does not jump."""
 
+_GIVING_WAY_S = 15
 _SAMPLE_S = 0.05
 
 
@@ -74,10 +78,11 @@ class DefaultBackups:
             (data / "growth").write_bytes(os.urandom(GROWTH_BYTES))
             for host in HOSTS:
                 self._lab.fill_disk(host, room_bytes)
-            with self._keeping_free(min(room_bytes, SPARE_BYTES) - OTHER_WRITES_BYTES):
+            with self._keeping_free(min(room_bytes, SHORT_BYTES) - OTHER_WRITES_BYTES):
                 self._pass_time(INTERVAL_S)
                 wait_for("the doctor to name the lack of room", self._lacks_room, pause_s=2)
                 meanwhile()
+                self._expect_free(min(room_bytes, SPARE_BYTES) - OTHER_WRITES_BYTES)
             for host in HOSTS:
                 self._lab.free_disk(host)
             self.expect_next()
@@ -103,6 +108,13 @@ class DefaultBackups:
                 text = f"{watch.result() // MIB} MiB free, and must keep {least_bytes // MIB}"
                 self._say(f"the fullest disk had {text}")
         assert watch.result() >= least_bytes, f"the default has filled a disk, which had {text}"
+
+    def _expect_free(self, least_bytes: int) -> None:
+        wait_for(
+            f"each disk to have {least_bytes // MIB} MiB free again",
+            lambda: min(map(self._lab.free_bytes, HOSTS)) >= least_bytes,
+            limit_s=_GIVING_WAY_S,
+        )
 
     def _lacks_room(self) -> bool:
         lines = self._diagnose().splitlines()
