@@ -283,14 +283,17 @@ async def test_no_only_copy_gives_way(disks: Disks) -> None:
     assert not await stays()
 
 
-async def test_the_last_full_backup_of_a_shrunk_volume_stays(disks: Disks) -> None:
+async def test_the_last_full_backup_of_a_shrunk_volume_stays(
+    disks: Disks, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(free_space, "TRIFLE_BYTES", 0)  # its newest backup is tiny
     await disks.scheduled()
     disks.write("large", 1)
     await disks.scheduled()
     disks.write("large", 20)  # with other data
     disks.leave("b", SHORT_MIB - 50)
     await disks.relieve(disks.b)
-    assert max(backup.size_bytes for _, backup in disks.backups("large")) // MIB == 20
+    assert [backup.size_bytes // MIB for _, backup in disks.backups("large")] == [20]
 
 
 async def test_what_somebody_has_asked_for_outranks_the_default(disks: Disks) -> None:
@@ -302,6 +305,9 @@ async def test_what_somebody_has_asked_for_outranks_the_default(disks: Disks) ->
     await disks.report()
     assert disks.keepers("large") == {"b"}, "what cannot fit costs nothing"
 
+    # Only a first backup is refused in advance. A later one may arrive before the disk is measured.
+    await disks.runs.removals.remove("small", only_left=False)
+    await disks.report()
     disks.deploy("small")
     disks.write("small", 12)
     disks.leave("b", 64 + 5)
