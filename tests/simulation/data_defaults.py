@@ -157,6 +157,12 @@ class DefaultSimulation(MishapSimulation):
                 lacking.append(name)
         return lacking
 
+    def _judge(self) -> None:
+        # Volumes have to match only while a service needs them together.
+        mounted = {name for _, _, name in self._mounted()}
+        self._whole = {names for names in self._whole if names <= mounted}
+        super()._judge()
+
     def _watch(self) -> None:
         super()._watch()
         self.cluster.on_backup = self._on_backup
