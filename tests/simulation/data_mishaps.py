@@ -198,7 +198,10 @@ class MishapSimulation(DataSimulation):
         self.seen[f"{kind} {'interrupted too late' if is_too_late else 'cancelled'}"] += 1
         after = self._directories()
         is_held = any(home.hold for home in homes_of(self.cluster.state).values())
-        if is_held or before.keys() - after.keys():
+        unused = before.keys() - after.keys()
+        if is_too_late:  # a rollback may have gone to a revision without some service
+            unused &= {name for _, _, name in self._mounted()}
+        if is_held or unused:
             self._ledger.fail(LEFT_STOPPED, shown)
         elif after != before and not is_too_late:
             self._ledger.fail(NOT_CANCELLED, shown)
