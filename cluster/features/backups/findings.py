@@ -79,7 +79,8 @@ def backup_findings(
     yield from _without_other_node(state, [health for health in every if health.is_alone])
     for health in every:
         name = health.name
-        if not health.is_alone and (trouble := health.trouble(now)):
+        trouble = health.trouble(now)
+        if trouble and not health.is_alone:
             yield _trouble_finding(state, health, trouble, delay_of(name), now)
         for warning in (shrink_warning(state, health.group, name), lacked_room.get(name)):
             if warning is not None:

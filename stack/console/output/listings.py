@@ -16,7 +16,6 @@ from stack.deploy.waiting.schedule_status import is_scheduled, schedule_line
 from stack.deploy.waiting.task_status import task_warnings
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Service, ServiceStatus, Task, node_name
-from stack.engine_api.task_errors import explain, is_with_offer, without_offer
 from stack.engine_api.well_known import EXTENSION_LABEL
 
 SERVICE_COLUMNS = table_columns("ID", "Name", "Mode", "Replicas", "Image", "Ports")
@@ -120,7 +119,10 @@ def show_tasks(
             row["Name"] = f"\\_ {name}" if name == previous else name
             previous = name
     offers: dict[str, None] = {}
-    if listing.form == "table" and not listing.quiet:
+    if listing.form == "table" and not listing.quiet and any(row["Error"] for row in rows):
+        # `stack` starts faster without this import.
+        from stack.engine_api.task_errors import explain, is_with_offer, without_offer
+
         for row in rows:  # a cell would cut the command
             if row["DesiredState"] != "Shutdown" and is_with_offer(row["Error"]):
                 offers[explain(row["Error"]).next_step] = None

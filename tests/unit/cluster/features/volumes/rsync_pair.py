@@ -1,8 +1,10 @@
-"""Copies a directory with both ends of the real rsync."""
+"""Copies a directory with both ends of the real rsync, and applies the patches of a move."""
 
 import asyncio
 from pathlib import Path
 
+from cluster.features.volumes.node.confinement import closed_directory
+from cluster.features.volumes.node.mirror_patches import apply_patches
 from cluster.features.volumes.node.programs import push, take
 from cluster.rpc.bounded_stream import BoundedStream
 
@@ -20,3 +22,9 @@ async def by_rsync(source: Path, target: Path, *, by_content: bool = False) -> i
         await take(target, forth, back.put, by_content=by_content)
         back.end()
     return sum(sizes)
+
+
+def patch(directory, batches):
+    with closed_directory(directory) as descriptor:
+        for batch in batches:
+            apply_patches(descriptor, batch)

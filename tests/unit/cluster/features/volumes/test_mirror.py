@@ -15,13 +15,12 @@ import pytest
 from cluster.engine.directory_trees import exchange
 from cluster.errors import FailedPrecondition, Unavailable
 from cluster.features.volumes.node import mirror as volume_mirror
-from cluster.features.volumes.node.confinement import closed_directory
 from cluster.features.volumes.node.files import disk_usage
 from cluster.features.volumes.node.mirror import Mirror, can_clone
-from cluster.features.volumes.node.mirror_patches import Patch, apply_patches
+from cluster.features.volumes.node.mirror_patches import Patch
 from tests.support.root_mark import needs_root
 from tests.support.volume_trees import MIB, access_list, digest, fill
-from tests.unit.cluster.features.volumes.rsync_pair import by_rsync
+from tests.unit.cluster.features.volumes.rsync_pair import by_rsync, patch
 from tools.support.random_cases import seeds
 
 
@@ -39,12 +38,6 @@ def trusting(monkeypatch):
 
 def mirror_of(root, *, notes_changes=True):
     return Mirror(root, root.with_name("mirror"), notes_changes=notes_changes)
-
-
-def patch(directory, batches):
-    with closed_directory(directory) as descriptor:
-        for batch in batches:
-            apply_patches(descriptor, batch)
 
 
 def next_tick(directory):

@@ -20,8 +20,7 @@ from cluster.features.volumes.node.mirror import Mirror
 from tests.support.root_mark import needs_root
 from tests.support.volume_trees import MIB, digest
 from tests.unit.cluster.features.volumes import volume_writer
-from tests.unit.cluster.features.volumes.rsync_pair import by_rsync
-from tests.unit.cluster.features.volumes.test_mirror import patch
+from tests.unit.cluster.features.volumes.rsync_pair import by_rsync, patch
 from tests.unit.cluster.features.volumes.transfer_lab import lab
 from tools.support.random_cases import seeds, variants_after
 
