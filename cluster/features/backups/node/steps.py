@@ -267,7 +267,9 @@ class BackupSteps:
                     directory.mkdir(parents=True)
                 await stay(send)
             finally:
-                await clean_up(lambda: list(map(remove_backup, directories)))
+                # The removal may outlast this step, and the next attempt needs the same names.
+                left = [_out_of_the_way(one) for one in directories if one.exists()]
+                await clean_up(lambda: list(map(remove_backup, left)))
 
     async def _receive_blocks(
         self, step: steps.ReceiveBlocks, received: Received, send: Send
@@ -438,6 +440,14 @@ def _digest_of(root: Path, record: VolumeBackup) -> str:
         return pages.digest_of_entries(read_entries(root))
     listing = list_files(root, {}, large=read_large if record.is_blockwise else None)
     return listing.summary(has_large_files=record.is_blockwise).digest
+
+
+def _out_of_the_way(incoming: Path) -> Path:
+    """Give the directory of an unfinished backup another name, unless the disk is too full."""
+    try:
+        return incoming.rename(incoming.with_name(f".old-{incoming.stat().st_ino}"))
+    except OSError:
+        return incoming
 
 
 def _check_room(what: str, needed_bytes: int, directory: Path) -> None:
