@@ -455,7 +455,7 @@ def test_a_rehearsal_says_what_one_command_brings_back(
     lab.enter(
         OLD_MANAGER, "stack", "-H", f"unix://{lab.host(1).stackd_socket}", "image", "push", SMALL
     )
-    stack(f"deploy -c {cluster.compose_file(OTHER % '')} --stable 0 other")
+    stack(f"deploy -c {cluster.compose_file(OTHER % 'backups: 1')} --stable 0 other")
     for command in (f"backup offsite set {url}", "backup offsite ls", "cluster doctor"):
         assert "the data of other_notes is not backed up off-site" in stack(command, None)
     create_cheap_repositories(cluster, tmp_path / "s3/bucket/shop", "shop_rows", "shop_uploads")

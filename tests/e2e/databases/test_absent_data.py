@@ -78,10 +78,9 @@ def test_a_database_without_a_volumes_line_waits_for_its_server(
 ) -> None:
     project = started(machine, "patient")
     volume = anonymous_name("patient_db", 1, PGDATA)
-    assert f"{PGDATA} of patient_db ({volume})" in "".join(project.findings()), "it has no backup"
+    project.type(f"stack backup run {volume}")
     cluster.lab.poweroff(HOME)
-    why = reason(project, "db", "which is down")
-    assert why.endswith(f"or begin without its data: `stack volume use {volume} NODE`)")
+    assert "which is down" in reason(project, "db", f"`stack backup restore {volume}`")
     time.sleep(off_s)
     assert not cluster.containers("patient_db")
     cluster.lab.poweron(HOME)

@@ -4,21 +4,19 @@ The project is written as tutorials write it: named volumes, and four relative m
 """
 
 import json
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 from dataclasses import replace
 
 import pytest
-import yaml
 
 from tools.lab.cluster import MANAGER, WORKERS, Cluster, three_hosts, wait_for
 from tools.lab.programs import tool
-from tools.workloads.checkouts import Checkout, bind, printed_commands
+from tools.workloads.checkouts import Checkout, printed_commands
 from tools.workloads.deploying_machines import laptop, manager
 from tools.workloads.real_databases import PASSWORD, POSTGRES_IMAGE, REDIS_IMAGE
 
 OLD_SERVER = 3
 PORT = 8087
-MOST_ROUNDS = 3  # of reading advice and following it
 
 COMPOSE = f"""
 x-app: &app
@@ -119,11 +117,11 @@ FILES = {
 }
 # What the compose file calls each volume that containers write to.
 DATA = {
-    "mysite_postgres_data": "postgres_data",
-    "mysite_static_files": "static_files",
-    "mysite_uploads": "uploads",
-    "mysite_dir-data--redis": "./data/redis",
-    "mysite_dir-data--exports": "./data/exports",
+    "mysite_postgres_data",
+    "mysite_static_files",
+    "mysite_uploads",
+    "mysite_dir-data--redis",
+    "mysite_dir-data--exports",
 }
 
 
@@ -160,37 +158,6 @@ class Visitor:
         return {store: sorted(self._words) for store in ("rows", "uploads", "exports", "redis")}
 
 
-def ask_for_backups(project: Checkout, sources: Collection[str]) -> None:
-    """Add `backups: 1` to these volumes and paths of the compose file."""
-    file = yaml.safe_load((project.directory / "compose.yaml").read_text())
-    for name in file["volumes"].keys() & sources:
-        file["volumes"][name] = {"x-stack": {"backups": 1}}
-    for service in file["services"].values():
-        for index, mount in enumerate(service["volumes"]):
-            source, _, target = str(mount).partition(":")
-            if source.startswith("./") and source in sources:
-                service["volumes"][index] = bind(source, target, backups=1)
-    project.write({"compose.yaml": yaml.safe_dump(file)})
-    project.commit()
-
-
-def follow_the_doctor(project: Checkout) -> set[str]:
-    """Ask for backups wherever the doctor misses them, and return the volumes."""
-    asked: set[str] = set()
-    for _ in range(MOST_ROUNDS):
-        said = "\n".join(one for one in project.findings() if "backups" in one)
-        print(said)
-        assert "nginx.conf" not in said
-        assert "init.sql" not in said
-        named = {name for name, source in DATA.items() if name in said or f"{source} " in said}
-        if named <= asked:
-            break
-        asked |= named
-        ask_for_backups(project, {DATA[name] for name in named})
-        project.deploy()
-    return asked
-
-
 def follow_the_status(project: Checkout) -> None:
     """Type the restores that the status advises, looking at it again after each."""
 
@@ -223,14 +190,16 @@ def test_the_site_returns_with_its_data_when_the_old_server_dies(cluster: Cluste
         visitor.visit(MANAGER, "moved")
         assert (project.directory / "data/exports/moved").exists(), "it is taken over in place"
 
-        backed_up = follow_the_doctor(project)
-        assert backed_up == set(DATA)
+        wait_for(
+            "the default to cover all data, and none of the project's own files",
+            lambda: {row["Volume"] for row in cluster.rows("backup", "ls")} == DATA,
+            pause_s=1,
+        )
         granted = project.type("stack token create ci --stack mysite --remote -c compose.yaml")
         assert "host-binds" not in granted
         [token] = (word for word in granted.split() if word.startswith("stk_"))
         visitor.visit(MANAGER, "backed-up")
-        for name in sorted(backed_up):
-            project.type(f"stack backup run {name}")
+        project.type(f"stack backup run {' '.join(sorted(DATA))}")
         assert project.findings() == []
 
         builder = {"STACK_BUILD_HOST": own_machine.variables["STACK_BUILD_HOST"]}
