@@ -7,6 +7,7 @@ data. The model reads the compose file, and does not ask the product which volum
 
 from random import Random
 
+from cluster.locality.homes import homes_of
 from tests.simulation.data_cluster import DOWN_AFTER_S
 from tests.simulation.data_compose_file import CACHE, STACK
 from tests.simulation.data_ledger import Content
@@ -182,10 +183,20 @@ class DefaultSimulation(MishapSimulation):
         self.cluster.elect()
         self.heal()
         self.activate()
+        if self._scenario.constraint == PINNED:
+            self._move_back()
         super()._calm_down()
         running = {one.task.service_name for host in self._hosts() for one in host.running()}
         for name in sorted(set(self._services()) - running):
             self._ledger.fail(KEPT_WAITING, name)
+
+    def _move_back(self) -> None:
+        """Do as a restore advises that has put the data where its service may not run."""
+        self.cluster.run_for(_LOOK_S)
+        for name in self._volumes():
+            home = homes_of(self.cluster.state).get(name)
+            if home is not None and home.origin is not None and home.node_name != "h1":
+                self._stack(f"volume move {name} h1")
 
     def _backed_up(self, *, running: bool = False) -> list[str]:
         mounted = {name for _, _, name in self._mounted(running=running)}

@@ -214,6 +214,16 @@ def test_a_member_goes_back_only_together_with_all_others(shop: Shop, survivor: 
         assert (the_command(shop)[2:], is_warned) == (["shop_rows"], True)
 
 
+def test_a_service_that_names_its_lost_host_is_told_that_a_restore_is_not_all(shop: Shop) -> None:
+    placement = {"placement": {"constraints": ["node.hostname == h1"]}}
+    deploy_on(shop, "h1", {"rows": {}}, db={"volumes": ["rows:/rows"], "deploy": placement})
+    back_up(shop, "shop_rows")
+    lose(shop, "h1")
+    assert the_command(shop)[2:] == ["shop_rows"]
+    status = " ".join(shop.stack("status", "shop").split())
+    assert "shop_rows start on h4 only once their constraints allow that" in status
+
+
 def test_each_stack_and_each_service_outside_of_stacks_has_its_own_command(shop: Shop) -> None:
     deploy_on(shop, "h1", {"rows": {}}, db=["rows:/rows"])
     for name in ("one", "two"):

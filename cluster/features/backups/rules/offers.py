@@ -31,6 +31,7 @@ from cluster.features.backups.rules.obstacles import owner_name, shown_name
 from cluster.features.backups.rules.partial_runs import about_newer
 from cluster.locality.homes import home_node, homes_of
 from cluster.locality.place import DAY_NS
+from cluster.locality.places import suits
 from cluster.locality.storage import Storage, storage_map
 from cluster.model.messages.diagnosis import LOST_DATA, Finding, finding
 from cluster.model.services.cron import exact_time
@@ -109,6 +110,7 @@ def services_with(state: ClusterState, service: Service) -> Sequence[Service]:
 def _text_of(state: ClusterState, losses: Losses, now: Timestamp) -> str:
     """Join the clauses of an offer. The first has the command, and is all that an alert quotes."""
     rest = about_passed_over(state, losses.sources)
+    rest += _about_constraints(state, losses.sources)
     rest += (_about_beside_live(state, source, now) for source in losses.beside_live)
     rest += (_about_member(name) for name in losses.of_members)
     rest += (_about_missing(state, storage) for storage in losses.missing)
@@ -142,6 +144,20 @@ def _about_command(state: ClusterState, sources: Sequence[Source], now: Timestam
         f"the newest {which} is {age} old, {' and '.join(places)}, and lacks the writes since"
         f" {exact_time(oldest)}: `{restore_command(sources)}` restores it"
     )
+
+
+def _about_constraints(state: ClusterState, sources: Sequence[Source]) -> Iterator[str]:
+    """Name the volumes whose services may run on no node that has their backups."""
+    storages = storage_map(state)
+    for source in sources:
+        services = storages.group_of(Storage("volume", source.names[0])).services
+        specs = [service.spec.task_template for service in services]
+        fits = (all(suits(spec, kept.node) for spec in specs) for kept in source.on_nodes)
+        if source.on_nodes and not any(fits):
+            yield (
+                f"the services of {', '.join(source.names)} start on"
+                f" {source.on_nodes[0].node.shown_name} only once their constraints allow that"
+            )
 
 
 def _about_beside_live(state: ClusterState, source: Source, now: Timestamp) -> str:
