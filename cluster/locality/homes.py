@@ -168,6 +168,10 @@ def use_volume(tx: Transaction, name: str, node: Node) -> None:
                 )
     # Other nodes' data of this name is no old copy.
     home = replace(_home(node), may_create=not node.has_volume(name))
+    former = homes_of(tx.state).get(name)
+    is_there = former is not None and former.node_id == node.id and node.has_volume(name)
+    if former is not None and is_there and not (former.has_vanished or former.doubt):
+        home = replace(_with_history_of(home, former), mark=former.mark)  # it is the same data
     set_home(tx, name, home)
 
 

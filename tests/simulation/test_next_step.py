@@ -224,6 +224,14 @@ def test_a_service_that_names_its_lost_host_is_told_that_a_restore_is_not_all(sh
     assert "shop_rows start on h4 only once their constraints allow that" in status
 
 
+def test_choosing_the_node_that_has_the_data_keeps_its_backups(shop: Shop) -> None:
+    deploy_on(shop, "h1", {"rows": {}}, db=["rows:/rows"])
+    back_up(shop, "shop_rows")
+    shop.stack("volume", "use", "shop_rows", "h1")
+    lose(shop, "h1")
+    assert the_command(shop)[2:] == ["shop_rows"]
+
+
 def test_each_stack_and_each_service_outside_of_stacks_has_its_own_command(shop: Shop) -> None:
     deploy_on(shop, "h1", {"rows": {}}, db=["rows:/rows"])
     for name in ("one", "two"):
