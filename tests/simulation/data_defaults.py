@@ -127,6 +127,11 @@ class DefaultSimulation(MishapSimulation):
         for name in self._unprotected(written):
             self._ledger.fail(UNPROTECTED, name)
 
+    def move(self) -> None:
+        """Move only while services mount all volumes; otherwise a user can split a service's."""
+        if set(self._volumes()) <= {name for _, _, name in self._mounted()}:
+            super().move()
+
     def lose_and_restore(self) -> None:
         """Cut a worker's power, and judge that one command brings back what it had."""
         self.mend()
@@ -164,6 +169,11 @@ class DefaultSimulation(MishapSimulation):
         self._whole = {names for names in self._whole if names <= mounted}
         super()._judge()
 
+    def _removing(self, names: set[str], command: str, *, hidden: str = "") -> None:
+        super()._removing(names, command, hidden=hidden)
+        gone = {name for name in names if not self._ledger.holders(name)}  # with default backups
+        self._whole = {together for together in self._whole if together.isdisjoint(gone)}
+
     def _watch(self) -> None:
         super()._watch()
         self.cluster.on_backup = self._on_backup
@@ -191,11 +201,11 @@ class DefaultSimulation(MishapSimulation):
             self._ledger.fail(KEPT_WAITING, name)
 
     def _move_back(self) -> None:
-        """Do as a restore advises that has put the data where its service may not run."""
+        """Move back the data that a user has restored or moved where its service cannot run."""
         self.cluster.run_for(_LOOK_S)
         for name in self._volumes():
             home = homes_of(self.cluster.state).get(name)
-            if home is not None and home.origin is not None and home.node_name != "h1":
+            if home is not None and home.node_name != "h1":
                 self._stack(f"volume move {name} h1")
 
     def _backed_up(self, *, running: bool = False) -> list[str]:

@@ -13,6 +13,7 @@ from random import Random
 from typing import Any
 
 from cluster.engine.volume_directory import source_of
+from cluster.features.backups.rules.groups import current_backups
 from cluster.model.services.service import Service
 from tests.simulation.data_checkouts import COMPOSE_FILE
 from tests.simulation.data_compose_file import DATABASES, STACK
@@ -237,14 +238,17 @@ class HomeSimulation(DataSimulation):
         if self.cluster.is_calm() and self.user.happens(0.5):
             self._create_namesakes()
         state = self.cluster.state
-        kept = {one.volume for node in state.nodes for one in node.backups}
+        with_any = {one.volume for node in state.nodes for one in node.backups}
+        kept = {name for name in with_any if current_backups(state, name)}
         needed = {name for service, _, name in self._mounted() if service.spec.replicas}
-        if not self.cluster.is_calm() or not needed & self._ledger.vanished.keys() & kept:
+        if not self.cluster.is_calm() or not needed & self._ledger.vanished.keys() & with_any:
             return
         faults = self._faults
         said = self.cluster.type(["ps", "--no-trunc", STACK])[1]
         self.seen["waits for vanished volumes"] += 1
-        if self._ledger.vanished.keys() & needed <= kept and "stack backup restore" not in said:
+        lost = self._ledger.vanished.keys() & needed
+        command = "stack backup restore" if lost <= kept else "stack backup"  # of earlier data
+        if lost <= with_any and command not in said:
             self._ledger.fail(HIDDEN_DATA, f"no reason names a backup: {' '.join(said.split())}")
         for name in sorted(needed & self._ledger.vanished.keys() & kept):
             self._restore(name)

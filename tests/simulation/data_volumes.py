@@ -440,6 +440,8 @@ class HostVolumes:
                 self._content(name)
             case backup_steps.Describe():
                 mirror = self._mirrors[key]
+                if key not in self._resting:
+                    self._content(name)  # a node looks for the volume once more
                 has_files = mirror.content or (mirror.files and files_in(mirror.files))
                 return FrozenVolume(
                     mark=self.marks[name],

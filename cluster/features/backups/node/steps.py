@@ -210,9 +210,9 @@ class BackupSteps:
         await in_thread(mirror.tidy)
         summary = await self._list(step, mirror)
         root = await self._volumes.root(name)
+        run = await in_thread(last_run, root)  # first, as a volume that is removed has none
         if mirror.mark != mark_of(root):
             raise Unavailable(f"volume {name} was replaced meanwhile")
-        run = await in_thread(last_run, root)
         return FrozenVolume(mark=mirror.mark, last_run=run, **summary._asdict())
 
     async def _list(self, step: steps.Describe, mirror: Mirror) -> Summary:

@@ -46,7 +46,7 @@ from stack.engine_api.task_errors import as_sentence
 def offer_for(state: ClusterState, service: Service, now: Timestamp) -> TimedText | None:
     """Return the offer for the owner of a service; None if it could only say to begin empty."""
     losses = losses_of(state, services_with(state, service))
-    has_backups = any(_unusable(state, storage) for storage in losses.missing)
+    has_backups = any(groups.backups_of(state, storage.name) for storage in losses.missing)
     if not (losses.sources or losses.beside_live or losses.of_members or has_backups):
         return None
     moments = (source.taken_at for source in (*losses.sources, *losses.beside_live))
@@ -188,6 +188,11 @@ def _about_missing(state: ClusterState, storage: Storage) -> str:
     way_out = f"begin without its data with {use}"
     if storage.kind == "path":
         way_out = f"put its files on another node, and run {use}"
+    elif groups.backups_of(state, name):
+        return (
+            f"{shown_name(state, storage)} has only backups of earlier data, and its services wait:"
+            f" see `stack backup ls {name}`, or {way_out}"
+        )
     return f"{shown_name(state, storage)} has no backup, and its services wait: {way_out}"
 
 
