@@ -8,6 +8,7 @@ data. The model reads the compose file, and does not ask the product which volum
 from random import Random
 
 from cluster.locality.homes import homes_of
+from cluster.locality.storage import storage_map
 from tests.simulation.data_cluster import DOWN_AFTER_S
 from tests.simulation.data_compose_file import CACHE, STACK
 from tests.simulation.data_ledger import Content
@@ -127,11 +128,6 @@ class DefaultSimulation(MishapSimulation):
         for name in self._unprotected(written):
             self._ledger.fail(UNPROTECTED, name)
 
-    def move(self) -> None:
-        """Move only while services mount all volumes; otherwise a user can split a service's."""
-        if set(self._volumes()) <= {name for _, _, name in self._mounted()}:
-            super().move()
-
     def lose_and_restore(self) -> None:
         """Cut a worker's power, and judge that one command brings back what it had."""
         self.mend()
@@ -198,7 +194,19 @@ class DefaultSimulation(MishapSimulation):
         super()._calm_down()
         running = {one.task.service_name for host in self._hosts() for one in host.running()}
         for name in sorted(set(self._services()) - running):
-            self._ledger.fail(KEPT_WAITING, name)
+            if not self._is_split(name):
+                self._ledger.fail(KEPT_WAITING, name)
+
+    def _is_split(self, name: str) -> bool:
+        """Whether a service rightly waits, as a user has moved or restored a part of its data.
+
+        That happens to a service that was not deployed at the time.
+        """
+        state = self.cluster.state
+        storages = storage_map(state)
+        needed = storages.needs_of(state.service_by_name(name))
+        volumes = {volume for one in needed for volume in storages.group_of(one).volumes}
+        return len({home.node_id for key, home in homes_of(state).items() if key in volumes}) > 1
 
     def _move_back(self) -> None:
         """Move back the data that a user has restored or moved where its service cannot run."""
