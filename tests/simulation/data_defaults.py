@@ -126,7 +126,10 @@ class DefaultSimulation(MishapSimulation):
         while self._unprotected(written) and self.cluster.loop.time() < until_s:
             self.cluster.run_for(_LOOK_S)
         for name in self._unprotected(written):
-            self._ledger.fail(UNPROTECTED, name)
+            # Volumes on two nodes have no common moment, and the doctor must say so.
+            is_told = any(f"volume {name} " in one.text for one in self._findings())
+            if not (is_told and any(map(self._is_split, self._services()))):
+                self._ledger.fail(UNPROTECTED, name)
 
     def lose_and_restore(self) -> None:
         """Cut a worker's power, and judge that one command brings back what it had."""
