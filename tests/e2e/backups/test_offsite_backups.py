@@ -292,7 +292,7 @@ services:
     <<: *service
     deploy: {restart_policy: {condition: none}, placement: {constraints: [node.role == manager]}}
 volumes:
-  rows: {}
+  rows: {x-stack: {backups: 0, offsite: false}}
   uploads: {x-stack: {offsite: true}}
   pages: {x-stack: {offsite: true}}
 """
