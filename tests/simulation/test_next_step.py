@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from cluster.features.backups.convert import backups_json
+from cluster.features.backups.rules.groups import last_backup_at
 from cluster.features.backups.rules.offers import offer_findings
 from cluster.features.doctor.findings.services import service_findings
 from cluster.locality.homes import homes_of
@@ -230,6 +231,26 @@ def test_choosing_the_node_that_has_the_data_keeps_its_backups(shop: Shop) -> No
     shop.stack("volume", "use", "shop_rows", "h1")
     lose(shop, "h1")
     assert the_command(shop)[2:] == ["shop_rows"]
+
+
+def test_a_restore_after_an_earlier_loss_holds_no_later_one_back(shop: Shop) -> None:
+    deploy_on(shop, "h1", {"rows": {}, "uploads": {}}, db=["rows:/rows"], web=["uploads:/up"])
+    back_up(shop, "shop_rows", "shop_uploads")
+    lose(shop, "h1")
+    shop.stack("backup", "restore", "shop_uploads")
+    shop.cluster.hosts["h1"].is_connected = True
+    shop.cluster.hosts["h1"].wake.set()
+    shop.cluster.run_for(60)
+    state = shop.cluster.state
+    away = homes_of(state)["shop_uploads"].node_name
+    for name in ("shop_rows", "shop_uploads"):
+        shop.container_writes(name, {"text": "newer"})
+    only_on(shop, "h1", away)  # so that each is backed up to the other's node
+    shop.stack("backup", "run", "shop_rows")
+    newest_at = last_backup_at(shop.cluster.state, "shop_rows")
+    lose(shop, "h1")
+    shop.stack(*the_command(shop))
+    assert homes_of(shop.cluster.state)["shop_rows"].origin.taken_at == newest_at
 
 
 def test_each_stack_and_each_service_outside_of_stacks_has_its_own_command(shop: Shop) -> None:

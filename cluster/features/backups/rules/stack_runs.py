@@ -15,6 +15,7 @@ from cluster.features.backups.rules.groups import (
     group_of,
     groups_of,
     is_current,
+    last_backup_at,
     with_anonymous,
     with_room,
 )
@@ -127,10 +128,13 @@ def were_together(state: ClusterState, name: str) -> list[BackupGroup]:
     if group is None or name not in homes:
         return []
     lost = homes[name]
+    newest_at = last_backup_at(state, name)
 
     def was_there(home: VolumeHome) -> bool:
         has_come_from_there = home.origin is not None and home.origin.source == lost.node_name
-        return home.node_id == lost.node_id or has_come_from_there
+        # The node has been back since such a restore, so its moment must not hold this one back.
+        is_of_earlier_loss = 0 < home.generation <= newest_at
+        return home.node_id == lost.node_id or (has_come_from_there and not is_of_earlier_loss)
 
     return [peer for peer in peers_of(state, group) if was_there(homes[peer.names[0]])]
 
