@@ -131,6 +131,11 @@ class DefaultSimulation(MishapSimulation):
             if not (is_told and any(map(self._is_split, self._services()))):
                 self._ledger.fail(UNPROTECTED, name)
 
+    def move(self) -> None:
+        """Move only what services mount; other data could go where they may not run."""
+        if set(self._volumes()) <= {name for _, _, name in self._mounted()}:
+            super().move()
+
     def lose_and_restore(self) -> None:
         """Cut a worker's power, and judge that one command brings back what it had."""
         self.mend()

@@ -243,6 +243,8 @@ class HomeSimulation(DataSimulation):
         needed = {name for service, _, name in self._mounted() if service.spec.replicas}
         if not self.cluster.is_calm() or not needed & self._ledger.vanished.keys() & with_any:
             return
+        if any(task.is_active for task in state.tasks.find("one-off", "")):
+            return  # tasks wait for that first, and it keeps its volumes from being restored
         faults = self._faults
         said = self.cluster.type(["ps", "--no-trunc", STACK])[1]
         self.seen["waits for vanished volumes"] += 1

@@ -111,7 +111,7 @@ class Losses:
 
     def _is_unreported(self, name: str, host: Host) -> bool:
         """Whether all that the managers have heard of a volume lets another node make it anew."""
-        reported = host.storage.reported.get(name)
+        reported = host.storage.last_heard(name)
         if host.storage.is_of_path(name):
             return reported == "given" or (reported != "written" and name in self._renewed)
         return host.storage.is_anonymous(name) and reported != "written"

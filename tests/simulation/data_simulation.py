@@ -361,6 +361,14 @@ class DataSimulation:
         for name in names & self._ledger.vanished.keys() if result.is_done else ():
             if "--node" not in command or f"--node {self._ledger.vanished[name]}" in command:
                 self._ledger.forget(name)
+        for name in names:  # the user has given up data that no node of the cluster has
+            holders = [self.cluster.hosts[host] for host in self._ledger.holders(name)]
+            is_gone = result.is_done and holders and all(host.is_gone for host in holders)
+            is_forgotten = (
+                name in self._ledger.vanished.keys() - homes_of(self.cluster.state).keys()
+            )
+            if is_forgotten or (is_gone and command.startswith("restart -V")):
+                self._ledger.forget(name)
         if any("removed; " in line and line.endswith("stays as it is") for line in printed):
             self._deployments.edits.forget()  # the user has let go of the directory that had them
         for name in names:  # a host that is away keeps the files, but the user has given them up

@@ -171,6 +171,10 @@ class HostVolumes:
     def has_unreported_write(self, name: str) -> bool:
         return self.reported.get(name) != "written" and self._holds(name) == "written"
 
+    def last_heard(self, name: str) -> path_records.Content | None:
+        """Return what the managers have heard of a volume since they have last removed it."""
+        return None if name in self._removed else self.reported.get(name)
+
     def has_reported_files(self, name: str) -> bool:
         """Whether the last report has shown files in this volume, and not in a former one."""
         return name in self.reported.keys() - self.reported_empty - self._removed
