@@ -227,6 +227,10 @@ class DataSimulation:
     def discard_anonymous(self) -> None:
         for name in self.user.some(self._services()):
             kept = {one for one in self._volumes() if one.startswith(f"{name}.")}
+            for volume in kept:  # no command reaches the files on a node that was removed
+                holders = self._ledger.holders(volume)
+                if holders and all(self.cluster.hosts[host].is_gone for host in holders):
+                    self._ledger.forget(volume)
             self._removing(kept, f"restart -V --timeout 6 --stable 0 {name}")
 
     def run(self) -> None:
@@ -361,13 +365,8 @@ class DataSimulation:
         for name in names & self._ledger.vanished.keys() if result.is_done else ():
             if "--node" not in command or f"--node {self._ledger.vanished[name]}" in command:
                 self._ledger.forget(name)
-        for name in names:  # the user has given up data that no node of the cluster has
-            holders = [self.cluster.hosts[host] for host in self._ledger.holders(name)]
-            is_gone = result.is_done and holders and all(host.is_gone for host in holders)
-            is_forgotten = (
-                name in self._ledger.vanished.keys() - homes_of(self.cluster.state).keys()
-            )
-            if is_forgotten or (is_gone and command.startswith("restart -V")):
+        for name in names & self._ledger.vanished.keys():  # also if the command was half done
+            if name not in homes_of(self.cluster.state):
                 self._ledger.forget(name)
         if any("removed; " in line and line.endswith("stays as it is") for line in printed):
             self._deployments.edits.forget()  # the user has let go of the directory that had them
