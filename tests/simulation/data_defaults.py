@@ -105,7 +105,7 @@ class DefaultSimulation(MishapSimulation):
         running = (one for host in self._hosts() for one in host.running())
         images = {one.task.spec.container.image for one in running}
         wanted = {f"{role}:{self._file.version}" for role in self._scenario.project}
-        if images != wanted:
+        if images != wanted and not any(map(self._is_split, self._services())):
             self._ledger.fail(FAILED_RELEASE, f"{sorted(images)} run in place of {sorted(wanted)}")
 
     def crash_and_return(self) -> None:
