@@ -262,7 +262,9 @@ class HomeSimulation(DataSimulation):
         for name, host in self._ledger.vanished.items():
             self.user.note(f"docker volume create {name}  # on the engine of {host}")
             self.seen["empty volumes in place of vanished ones"] += 1
-            self.cluster.hosts[host].storage.create(name, {})
+            storage = self.cluster.hosts[host].storage
+            storage.create(name, {})
+            storage.top(name).mkdir(parents=True, exist_ok=True)  # a project may deliver to it
         self.cluster.run_for(_SETTLING_S)
 
     def down_with_volumes(self) -> None:

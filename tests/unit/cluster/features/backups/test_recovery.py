@@ -96,7 +96,8 @@ async def test_an_older_backup_is_taken_only_when_its_node_is_named(why: str) ->
 async def test_a_backup_of_former_data_is_not_offered() -> None:
     world = World()
     world.keep("b", age_s=10, generation=6)
-    assert "backup" not in world.reason
+    assert "backup restore" not in world.reason
+    assert "has only backups of earlier data" in world.reason
     with pytest.raises(NotFound, match=r"no backup of its last data.* --from-node b"):
         await world.recover()
 
