@@ -150,7 +150,8 @@ class Entries:
             if alike := large.get((status.st_size, status.st_mtime_ns)):
                 former = alike.pop()
                 os.rename(self._mirror + former, self._mirror + name)  # noqa: PTH104
-                self.changes.renames.append(Patch(name, former=former))
+                if self.manner.notes_changes:  # before that, the target of a move has no files
+                    self.changes.renames.append(Patch(name, former=former))
 
     def copy(self, original: Original, *, is_mapped: bool) -> None:
         """Make the mirror's file, link or device equal to the volume's, with its attributes."""

@@ -165,6 +165,20 @@ async def test_a_large_file_that_was_renamed_does_not_travel_again(root):
 
 
 @needs_root
+async def test_a_move_begins_although_a_large_file_was_renamed_since_the_last_backup(root):
+    (root / "1").write_bytes(os.urandom(2 * MIB))
+    mirror, far = mirror_of(root, notes_changes=False), root.with_name("far")
+    far.mkdir()
+    mirror.update(is_quiet=True)
+    (root / "1").rename(root / "2")  # as PostgreSQL reuses its logs
+    mirror.begin_transfer(is_move=True)
+    mirror.update(is_quiet=False)
+    patch(far, mirror.patches())
+    await by_rsync(mirror.files, far)
+    assert digest(far) == digest(root)
+
+
+@needs_root
 @pytest.mark.usefixtures("trusting")
 def test_a_change_through_shared_memory_is_found(root):
     (root / "file").write_bytes(bytes(4096))
