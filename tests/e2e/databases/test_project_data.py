@@ -274,8 +274,11 @@ def run_beside_a_deployment(project: Checkout) -> None:
     project.type("stack stop db; stack run -d db")
     [run] = cluster.containers()
     project.deploy("--detach")
-    wait_for("the service to wait", lambda: "run" in cluster.tasks("trial_db")[-1].error)
-    assert cluster.tasks("trial_db")[-1].error in project.type("stack status", code=None)
+    [error] = wait_for(
+        "the service to wait",
+        lambda: [task.error for task in cluster.tasks("trial_db") if "run" in task.error],
+    )
+    assert error in project.type("stack status", code=None)
     insert = f"{PSQL} -c 'insert into items select from generate_series(1, 100)'"
     wait_for("the run to serve", lambda: cluster.enter(run, "sh", "-c", insert))
     assert cluster.containers() == [run]
