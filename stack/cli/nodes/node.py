@@ -16,6 +16,7 @@ from stack.console.duration_type import TASKS_TIMEOUT_S, seconds_option
 from stack.console.option_groups import repeated_option
 from stack.console.output.listings import show_tasks
 from stack.console.output.tables import Listing, list_options, object_format_option, show_objects
+from stack.console.stopped_services import StoppedServices
 from stack.console.terminal import say
 from stack.deploy.draining.drain_trial import try_drain, wait_for_moves
 from stack.deploy.draining.node_data import data_on
@@ -24,6 +25,7 @@ from stack.deploy.draining.rebalancing import (
     wait_until_balanced,
     wait_until_empty,
 )
+from stack.deploy.waiting.task_status import has_ended
 from stack.engine.client import EngineClient, repeated_if_changed
 from stack.engine.payloads import Json, Node, node_name
 from stack.engine_api.docker_phrases import AMBIGUOUS
@@ -262,7 +264,7 @@ def _set_role(client: EngineClient, name: str, role: str) -> None:
     help="With --move-volumes: make no local mirror first. This saves disk space, but services "
     "wait for the transfer.",
 )
-@click.option("--wait", is_flag=True, help="Wait until the nodes have no tasks.")
+@click.option("--wait", is_flag=True, help="Wait until the tasks run on other nodes.")
 @seconds_option("--timeout", "timeout_s", default=TASKS_TIMEOUT_S, text="Timeout of --wait.")
 @pass_client
 def drain(
@@ -285,6 +287,9 @@ def drain(
     """
     found = [_find(client, name) for name in names]
     report = partial(say, err=True)  # scripts read the names of the nodes from standard output
+    stopped = StoppedServices(client)
+    tasks = client.tasks({"node": [one["ID"] for one in found]})
+    leaving = {task["ServiceID"] for task in tasks if not has_ended(task)}
     # No volume may move to a node that is drained next.
     paused = [one for one in found[1:] if one["Spec"].get("Availability") == "active"]
     if move_volumes:
@@ -295,7 +300,8 @@ def drain(
     with _paused(client, paused):
         if move_volumes:
             _move_volumes_away(client, found, no_mirror=no_mirror)
-        warnings = [text for one in found for text in try_drain(client, one).warnings]
+        trials = [try_drain(client, one) for one in found]
+    warnings = [text for trial in trials for text in trial.warnings]
     for one in found:
         # An interrupted reboot may have left this label.
         postponing = {DRAIN_STOPS_LABEL}.intersection(one["Spec"].get("Labels") or ())
@@ -306,6 +312,7 @@ def drain(
     def follow_moves() -> None:
         for one in found:
             trial = wait_for_moves(client, one, report)
+            trials.append(trial)
             further = [text for text in trial.warnings if text not in warnings]
             print_warnings(further)
             warnings.extend(further)
@@ -314,6 +321,9 @@ def drain(
     if wait:
         wait_until_empty(client, found, timeout_s=timeout_s, report=say)
         follow_moves()  # a task may write its first data when it stops, as Redis does
+    if wait or move_volumes:
+        stranded = [name for trial in trials for name in trial.stranded]
+        stopped.wait_for(leaving, stranded, timeout_s)
 
 
 @contextlib.contextmanager

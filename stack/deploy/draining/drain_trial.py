@@ -2,13 +2,15 @@
 
 import math
 from collections.abc import Callable, Mapping, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from stack.deploy.draining.node_data import data_on
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Node, node_name
 from stack.errors import NotConverged, NotFound, StackError
+
+_STRANDING: Final = ("stops", "reduced")
 
 
 class DrainTrial(NamedTuple):
@@ -20,12 +22,17 @@ class DrainTrial(NamedTuple):
     is_drained: bool = False
 
     @property
+    def stranded(self) -> list[str]:
+        """The names of the services that stay down or short of tasks."""
+        return [effect["Name"] for effect in self.effects if effect["Outcome"] in _STRANDING]
+
+    @property
     def warnings(self) -> list[str]:
         """A sentence for each service that stays down or short of tasks, or loses its proxy."""
         return [
             _sentence(effect)
             for effect in self.effects
-            if effect["Kind"] == "front" or effect["Outcome"] in ("stops", "reduced")
+            if effect["Kind"] == "front" or effect["Outcome"] in _STRANDING
         ]
 
 

@@ -13,14 +13,13 @@ import click
 from stack.console.command_context import pass_client
 from stack.console.confirmation import can_ask, confirm, yes_option
 from stack.console.option_groups import option_group, text_option
-from stack.console.site_waits import wait_for_sites
+from stack.console.stopped_services import StoppedServices
 from stack.console.terminal import say
 from stack.console.volume_jobs import data_job, print_steps
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
-from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.engine_api.wording import name_some
-from stack.errors import StackError, UsageError
+from stack.errors import UsageError
 from stack.features.backups.offsite import slow_request
 from stack.features.backups.options import id_option, volumes_argument
 from stack.features.backups.output import all_backups
@@ -164,31 +163,10 @@ def restore(
         return str(slow_request(client, "POST", request.begin_path, query)["ID"])
 
     subject = choice.target or name_some(names, _MAX_NAMED)
+    stopped = StoppedServices(client)
     with data_job(client, subject, begin) as job_id:
         print_steps(client, subject, job_id)
-        wait_for_sites(client, plan["Volumes"])
-    if choice.is_stack:
-        commands = [f"stack status {names[0]}"]
-    else:
-        commands = _status_commands(client, plan["Volumes"])
-    if commands:
-        listed = " and ".join(f"'{command}'" for command in commands)
-        say(f"Services that use the data may still be starting: see {listed}.")
-
-
-def _status_commands(client: EngineClient, names: Sequence[str]) -> list[str]:
-    """Return the commands that show the state of the services with these volumes."""
-    try:
-        volumes = (volume for volume in client.volumes()["Volumes"] if volume["Name"] in names)
-        users = {name for volume in volumes for name in volume["Services"]}
-        specs = [client.service(name)["Spec"] for name in users]
-    except StackError:  # the restore has succeeded all the same
-        return ["stack service ls"]
-    commands = set()
-    for spec in specs:
-        stack = (spec.get("Labels") or {}).get(NAMESPACE_LABEL)
-        commands.add(f"stack status {stack}" if stack else f"stack service ps {spec['Name']}")
-    return sorted(commands)
+        stopped.wait_for_users(plan["Volumes"], has_other_data=True)
 
 
 def _is_id_of_snapshot(client: EngineClient, backup_id: str) -> bool:

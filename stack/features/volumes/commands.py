@@ -15,6 +15,7 @@ from stack.console.command_context import pass_client, print_warnings
 from stack.console.confirmation import confirm, yes_option
 from stack.console.output import tables
 from stack.console.output.rows import table_columns
+from stack.console.stopped_services import StoppedServices
 from stack.console.terminal import say
 from stack.deploy.draining.front_warnings import front_warnings
 from stack.engine.client import EngineClient
@@ -223,12 +224,15 @@ def use(client: EngineClient, name: str, node: str, *, stack: str | None, yes: b
 
     VOLUME may be the absolute path of a bind mount. Copy its files to NODE first.
     """
+    stopped = StoppedServices(client)
     if is_path(name):
         print_warnings(front_warnings(client, node, volume=normal_path(name)))
         confirm(f"Go on with the files that {node} has in {name}? Nothing is copied.", yes=yes)
         query = {"path": name, "node": node, "stack": stack}
-        for path in client.request("POST", "/stackyard/paths/use", query)["Paths"]:
+        paths = client.request("POST", "/stackyard/paths/use", query)["Paths"]
+        for path in paths:
             say(path)
+        stopped.wait_for_users(paths, has_other_data=True)
         return
     if stack is not None:
         raise UsageError(f"--stack is for paths, and {name} is a volume: leave it out")
@@ -238,6 +242,7 @@ def use(client: EngineClient, name: str, node: str, *, stack: str | None, yes: b
         confirm(f"Begin with an empty volume {name} on {node}?", yes=yes)
     client.use_volume(name, node)
     say(name)
+    stopped.wait_for_users([name], has_other_data=True)
 
 
 def _find(client: EngineClient, name: str, *, node: str = "", sizes: bool = False) -> list[Json]:

@@ -26,7 +26,7 @@ from stack.console.command_context import now_s, pass_client, print_warnings
 from stack.console.confirmation import can_ask, confirm, yes_option
 from stack.console.duration_type import duration
 from stack.console.files import whole_file
-from stack.console.site_waits import wait_for_sites
+from stack.console.stopped_services import StoppedServices
 from stack.console.terminal import say
 from stack.console.volume_jobs import data_job, print_steps
 from stack.deploy.data.volume_upload import send_archive
@@ -87,7 +87,9 @@ def move(client: EngineClient, name: str, node: str, *, no_mirror: bool, yes: bo
     if warnings:
         print_warnings(warnings)
         confirm(f"Move volume {name} to {node} anyway?", yes=False)
-    _move_under_any_leader(client, name, node, no_mirror=no_mirror, waits_for_sites=True)
+    stopped = StoppedServices(client)
+    _move_under_any_leader(client, name, node, no_mirror=no_mirror)
+    stopped.wait_for_users([name])
 
 
 def is_path(name: str) -> bool:
@@ -126,13 +128,7 @@ def _home_of(client: EngineClient, name: str) -> Json | None:
 
 
 def _move_under_any_leader(
-    client: EngineClient,
-    name: str,
-    node: str,
-    *,
-    source: str = "",
-    no_mirror: bool,
-    waits_for_sites: bool = False,
+    client: EngineClient, name: str, node: str, *, source: str = "", no_mirror: bool
 ) -> None:
     begin = partial(client.move_volume, name, node, source=source, no_mirror=no_mirror)
     poller = Poller()
@@ -144,8 +140,6 @@ def _move_under_any_leader(
                 is_accepted = True
                 was_ever_accepted = True
                 print_steps(client, name, job_id)
-                if waits_for_sites:
-                    wait_for_sites(client, [name])
         except (NotFound, Unavailable) as error:
             # A new leader does not know the job. Before it is elected, any request is unavailable.
             is_lost = is_accepted if isinstance(error, NotFound) else was_ever_accepted
@@ -209,6 +203,7 @@ def save(
         "max-pause-ms": math.ceil(max_pause_s * 1000) or None,
         "job": job_id,
     }
+    stopped = StoppedServices(client) if stop else None
     with contextlib.ExitStack() as opened:
         files = [opened.enter_context(_open_output(place)) for place in _places(names, output)]
         archives = opened.enter_context(contextlib.closing(_archives(client, names, query)))
@@ -222,6 +217,8 @@ def save(
             raise StackError(f"volume {shown} was not saved: {reason or error}") from None
     for step in _job_status(client, job_id).get("Steps", ()):
         say(f"{shown}: {step}", err=True)
+    if stopped is not None:
+        stopped.wait_for_users(names)
 
 
 def _archives(client: EngineClient, names: tuple[str, ...], query: Json) -> Generator[bytes]:
@@ -318,10 +315,11 @@ def load(
             if source is not None:
                 confirm(f"Replace all data in volume {name}?", yes=yes)
             begin = partial(client.start_volume_job, name, "load", node)
+            stopped = StoppedServices(client)
             with data_job(client, name, begin) as job_id:
                 send_archive(client, job_id, itertools.chain([first], chunks))
                 print_steps(client, name, job_id)
-                wait_for_sites(client, [name])
+                stopped.wait_for_users([name], has_other_data=True)
         except DamagedArchive as error:
             raise StackError(f"volume {name} was not loaded: {error}") from None
 

@@ -37,6 +37,8 @@ def requests(cli: Cli) -> list[str]:
         rest = path.partition("/stackyard/")[2]
         if rest.startswith("volume-jobs"):
             return {"Steps": ["done"], "Error": "", "IsDone": True}
+        if path.endswith("/services"):
+            return []
         if method == "GET":
             return LISTED if rest == "volumes" else PLAN
         found.append(" ".join((method, rest, *(f"{k}={v}" for k, v in query.items() if v))))
@@ -178,8 +180,3 @@ def test_backups_that_would_not_bring_their_stack_back_are_not_ok(
     on_node, offsite = json.loads(cli("backup", "ls", "--json"))
     assert (on_node["State"], on_node["Verified"]) == ("incomplete, not enough", "")
     assert offsite["State"] == "not enough"
-
-
-def test_a_restore_says_that_it_has_not_waited_for_services(cli: Cli, requests: list[str]) -> None:
-    said = cli("backup", "restore", "--stack", "shop")
-    assert said.endswith("may still be starting: see 'stack status shop'.\n")

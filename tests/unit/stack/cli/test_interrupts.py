@@ -34,6 +34,8 @@ def interrupted(cli, tmp_path, monkeypatch):
                 if isinstance(answer, Failure):
                     raise answer
                 return answer
+            if path.endswith("/services"):
+                return []
             is_poll = path.endswith("/volume-jobs/job")
             if not seen and (is_poll if during == "poll" else method == "POST"):
                 seen.append("interrupt")
