@@ -34,6 +34,7 @@ from typing import Final, NamedTuple, Self
 
 from stack.engine_api.docker_phrases import OUT_OF_SEQUENCE
 from stack.engine_api.losses import Loss, accept_options
+from stack.engine_api.task_reasons import TaskReason
 
 RUN_AGAIN: Final = "run the command again"
 """The hint for a failure that is unlikely to repeat."""
@@ -72,6 +73,9 @@ class ClusterError(Exception):
     names_no_others = False
     """Whether the message names only nodes, and what the request itself has named."""
 
+    task_reason: TaskReason = ""
+    """The reason of a task that fails with this error, if it has a special one."""
+
     def __init__(self, text: str = "", hint: str = "") -> None:
         super().__init__(f"{text}: {hint}" if hint else text)
         self.text = text
@@ -101,6 +105,11 @@ class ClusterError(Exception):
     def about(self, kind: str, name: str) -> Self:
         """Set the subject, and return the error."""
         self.subject = (kind, name)
+        return self
+
+    def because(self, task_reason: TaskReason) -> Self:
+        """Set the reason, and return the error."""
+        self.task_reason = task_reason
         return self
 
     def naming_no_others(self) -> Self:

@@ -12,7 +12,7 @@ from cluster.model.ids import TaskId
 from cluster.model.messages.logs import LogLine, LogOptions
 from cluster.model.tasks.hooks import HookResult
 from cluster.model.tasks.observed_container import ObservedContainer, PortState
-from cluster.model.tasks.task import Checks, Task, UnsafeDatabase
+from cluster.model.tasks.task import Checks, FailedCheck, Task, UnsafeDatabase
 from stack.engine_api.extensions import Hook
 
 
@@ -94,8 +94,8 @@ class TaskController(Protocol):
     async def check_output(self) -> str:
         """Return the last lines of the health check that failed last, "" if there are none."""
 
-    async def failing_s(self) -> float:
-        """Return for how long the health check has been failing, 0 if that is not known."""
+    async def check_failure(self) -> FailedCheck:
+        """Return how the health check fails and for how long it has, as far as that is known."""
 
     async def port_states(self, checks: Checks) -> list[PortState]:
         """Return whether the domains' ports accept connections, as far as that can be known."""

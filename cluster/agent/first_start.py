@@ -14,7 +14,6 @@ from cluster.model.tasks.observed_container import ObservedContainer
 from cluster.model.tasks.task import Task, TaskStatus
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
-from stack.engine_api.broken_checks import is_broken_check
 from stack.engine_api.extensions import routes_of
 from stack.engine_api.rollout_rules import FIRST_START_S
 
@@ -27,6 +26,12 @@ _REFUSED_AT_LOCALHOST: Final = re.compile(
     r"\blocalhost\b.*can't connect to remote host: |ECONNREFUSED ::1\b", re.DOTALL
 )
 """BusyBox's wget and some releases of Node.js try only the first address of a name."""
+
+_SEEMS_BROKEN: Final = re.compile(
+    r"(?::|command|executable file) not found(?: in | \|| \(|$)|exec failed"
+    r"|(?:invalid|illegal|unrecognized|unknown) option|\b[Uu]sage: "
+)
+"""``|| exit 1`` hides the exit code of a check that cannot run. This only chooses the advice."""
 
 _URL_HOST: Final = re.compile(r"https?://([\w.-]+)(?![^\s/]*@)")
 _PUBLIC_NAME: Final = re.compile(r"[\w.-]+\.[a-z]{2,}")
@@ -62,7 +67,7 @@ def pause_s(status: TaskStatus, container: ObservedContainer | None, now: Timest
     return min(pause, time_left_s(status, container, now) or pause)
 
 
-def with_advice(output: str, task: Task, status: TaskStatus) -> str:
+def with_advice(output: str, task: Task, status: TaskStatus, *, is_broken: bool) -> str:
     """Return the output of a failed check, and what its user may not know.
 
     The container is left running if the status has a `failed_check`, and is stopped otherwise.
@@ -70,7 +75,8 @@ def with_advice(output: str, task: Task, status: TaskStatus) -> str:
     check = task.spec.container.health_check
     command = " ".join(check.test) if check is not None else ""
     is_of_image = not command
-    may_be_slow = status.state < TaskState.RUNNING and not is_broken_check(output)
+    seems_broken = is_broken or _SEEMS_BROKEN.search(output) is not None
+    may_be_slow = status.state < TaskState.RUNNING and not seems_broken
     advice = _ADVICE.get((is_of_image, may_be_slow))
     if may_be_slow and status.failed_check is not None:
         advice = f"{_LEFT_RUNNING}; {_OF_IMAGE}" if is_of_image else _LEFT_RUNNING

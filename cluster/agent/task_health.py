@@ -4,11 +4,8 @@ A node cannot tell a container that hangs from one that is busy or misses its da
 reports what it sees, and the leader decides (`cluster.orchestrator.unhealthy_tasks`). A task
 without `Task.checks` is stopped when it is unhealthy, as in Docker Swarm. `task_runner` applies
 these rules.
-
-This module matches text of the Docker Engine, and of the programs that health checks run.
 """
 
-import re
 from collections.abc import Sequence
 from typing import Final
 
@@ -16,11 +13,10 @@ from msgspec.structs import replace
 
 from cluster.agent.first_start import FIRST_LOOK_S, starting_s, with_advice
 from cluster.model.tasks.observed_container import ObservedContainer, PortState
-from cluster.model.tasks.task import FailedCheck, Task, TaskStatus
+from cluster.model.tasks.task import NO_ERROR, FailedCheck, Task, TaskError, TaskStatus
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
 from stack.engine_api.docker_phrases import UNHEALTHY
-from stack.engine_api.phrases import NOT_HEALTHY_YET, PORT_CLOSED
 
 PORTS_PAUSE_S: Final = 2.0
 """The ports of a task's domains are looked at so often."""
@@ -28,8 +24,6 @@ PORTS_PAUSE_S: Final = 2.0
 _FIRST_PORTS_PAUSE_S: Final = 0.05
 _MAX_START_DELAY: Final = 0.02
 """While a port is closed, the pause grows by this share of the time that the start has taken."""
-
-_TIMED_OUT: Final = re.compile(r"exceeded timeout|timed out", re.IGNORECASE)
 
 
 def is_spared(task: Task, status: TaskStatus, container: ObservedContainer | None) -> bool:
@@ -48,26 +42,32 @@ def with_failed_check(
     task: Task, status: TaskStatus, failed: FailedCheck, output: str
 ) -> TaskStatus:
     """Return the status of a task whose unhealthy container is left running."""
-    is_slow = _TIMED_OUT.search(output) is not None
-    status = replace(status, failed_check=replace(failed, is_slow=is_slow))
-    output = with_advice(output, task, status)
+    status = replace(status, failed_check=failed)
+    output = with_advice(output, task, status, is_broken=failed.is_broken)
     if status.state is not TaskState.RUNNING:
-        return replace(status, error=f"{NOT_HEALTHY_YET}{output}", open_ports=(), closed_ports=())
-    return replace(status, error=f"{UNHEALTHY}: {output}" if output else UNHEALTHY)
+        return replace(status, open_ports=(), closed_ports=()).with_error(not_healthy_yet(output))
+    text = f"{UNHEALTHY}: {output}" if output else UNHEALTHY
+    return status.with_error(TaskError("unhealthy", text, detail=output))
+
+
+def not_healthy_yet(output: str) -> TaskError:
+    """Return the error of a starting task whose last check has failed with some output."""
+    return TaskError("not-healthy-yet", f"not healthy yet: {output}")
 
 
 def with_ports(status: TaskStatus, ports: Sequence[PortState], now: Timestamp) -> TaskStatus:
     """Return a status with the states of the domains' ports; a quick start gets no error."""
     closed = [state for state in ports if not state.is_open]
-    error = "" if PORT_CLOSED.begins(status.error) else status.error
+    # The flags count, and not the reason: a status that release 0.7.0 has saved has none.
+    if status.closed_ports and status.failed_check is None:
+        status = status.with_error(NO_ERROR)
     is_overdue = status.state is TaskState.RUNNING or starting_s(status, now) >= FIRST_LOOK_S
     if closed and is_overdue and status.failed_check is None:
-        error = "; ".join(map(_port_error, closed))
+        status = status.with_error(TaskError("port-closed", "; ".join(map(_port_error, closed))))
     return replace(
         status,
         open_ports=tuple(state.port for state in ports if state.is_open),
         closed_ports=tuple(state.port for state in closed),
-        error=error,
     )
 
 
@@ -86,5 +86,5 @@ def ports_pause_s(status: TaskStatus, now: Timestamp) -> float:
 
 
 def _port_error(state: PortState) -> str:
-    error = f"{PORT_CLOSED}{state.port}"
+    error = f"accepts no connections on port {state.port}"
     return f"{error}: {state.reason}" if state.reason else error

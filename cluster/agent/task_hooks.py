@@ -18,19 +18,20 @@ from cluster.model.tasks.hooks import (
     hook_name,
     step_name,
 )
-from cluster.model.tasks.task import Task
+from cluster.model.tasks.task import NO_ERROR, Task, TaskError
 from cluster.model.units import SECOND_NS
 from cluster.runtime.log import log
-from stack.engine_api.phrases import EXITED_WITH, STEP_IS_RUNNING
 
 _RESTORE = "the restore of the dump"
 
-OnProgress = Callable[[int, str], None]
+OnProgress = Callable[[int, TaskError], None]
 """Called with the number of hooks that have succeeded, and with what runs now."""
 
 
 class HookFailed(ClusterError):
     """A hook has failed; the message names it."""
+
+    task_reason = "hook-failed"
 
 
 def has_post_start(task: Task, done: int) -> bool:
@@ -59,9 +60,9 @@ class TaskHooks:
         """
         for position, number in enumerate(task.steps[done:], done):
             name = step_name(task.spec, number)
-            report(position, f"{name}{STEP_IS_RUNNING}")
+            report(position, _running(name))
             await _run(name, self._controller.run_step(number))
-            report(position + 1, "")
+            report(position + 1, NO_ERROR)
 
     async def restore_dumps(self, task: Task, done: int, report: OnProgress) -> None:
         """Fill the task's volumes from the dumps that wait for it; this precedes `run_post_start`.
@@ -72,9 +73,9 @@ class TaskHooks:
         """
         if not _may_restore(task):
             return
-        restore = self._controller.restore(lambda: report(done, f"{_RESTORE}{STEP_IS_RUNNING}"))
+        restore = self._controller.restore(lambda: report(done, _running(_RESTORE)))
         await _run(_RESTORE, restore)
-        report(done if extensions_of(task.spec).post_start else len(task.steps) + 1, "")
+        report(done if extensions_of(task.spec).post_start else len(task.steps) + 1, NO_ERROR)
 
     async def run_post_start(self, task: Task, done: int, report: OnProgress) -> None:
         """Run the `post_start` hooks that are left; return early if the container ends.
@@ -88,7 +89,7 @@ class TaskHooks:
             if len(task.steps) + position < done:
                 continue
             name = hook_name("post_start", position, hook.command, len(hooks))
-            report(len(task.steps) + position, f"{name}{STEP_IS_RUNNING}")
+            report(len(task.steps) + position, _running(name))
             try:
                 await _run(name, self._controller.run_hook(hook))
             except HookFailed:
@@ -96,7 +97,7 @@ class TaskHooks:
                     raise
             if not self._runs():
                 return
-            report(len(task.steps) + position + 1, "")
+            report(len(task.steps) + position + 1, NO_ERROR)
 
     async def run_pre_stop(self, task: Task) -> None:
         """Run the `pre_stop` hooks. A failure or a timeout does not prevent the stop.
@@ -131,17 +132,21 @@ def _may_restore(task: Task) -> bool:
     return any(policy.restore for _, policy in policies_of(task))
 
 
+def _running(name: str) -> TaskError:
+    return TaskError("hook-running", f"{name} is running")
+
+
 async def _run(name: str, hook: Awaitable[HookResult]) -> None:
     try:
         result = await hook
     except Unavailable:
         raise
     except ClusterError as error:
-        raise HookFailed(f"{name}: {error}") from error
+        raise HookFailed(f"{name}: {error}").because(error.task_reason or "not-started") from error
     _check(name, result)
 
 
 def _check(name: str, result: HookResult) -> None:
     code, lines = result
     if code:
-        raise HookFailed(f"{name} {EXITED_WITH} {code}" + (f": {lines}" if lines else ""))
+        raise HookFailed(f"{name} exited with {code}" + (f": {lines}" if lines else ""))

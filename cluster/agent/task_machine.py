@@ -25,7 +25,9 @@ import itertools
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
+from cluster.errors import ClusterError
 from cluster.model.tasks.observed_container import ObservedContainer
+from cluster.model.tasks.task import NO_ERROR, TaskError
 from cluster.model.tasks.task_state import TaskState
 from stack.engine_api.docker_phrases import NON_ZERO_EXIT, UNHEALTHY
 
@@ -83,7 +85,7 @@ class Report(NamedTuple):
 
     state: TaskState
     message: str | None
-    error: str
+    error: TaskError = NO_ERROR
 
 
 def next_step(
@@ -267,33 +269,37 @@ def reports_before(step: Step, state: TaskState) -> tuple[Report, ...]:
         passed = [TaskState.ACCEPTED, TaskState.PREPARING]
     elif step in {Step.START, Step.POST_START, Step.AWAIT_HEALTH}:
         passed = [TaskState.STARTING]
-    return tuple(Report(later, later.spelled, "") for later in passed if later > state)
+    return tuple(Report(later, later.spelled) for later in passed if later > state)
 
 
 def report_of_success(step: Step, container: ObservedContainer | None) -> Report | None:
     """Return what to report when a step has succeeded, None if nothing follows from it."""
     match step:
         case Step.PREPARE:
-            return Report(TaskState.READY, "prepared", "")
+            return Report(TaskState.READY, "prepared")
         case Step.REPORT_RUNNING:
-            return Report(TaskState.RUNNING, "started", "")
+            return Report(TaskState.RUNNING, "started")
         case Step.REPORT_END:
             return report_of_exit(container)
         case Step.STOP_UNHEALTHY:
             return _unhealthy(container)
         case Step.REPORT_SHUTDOWN:
-            return Report(TaskState.SHUTDOWN, "shutdown", "")
+            return Report(TaskState.SHUTDOWN, "shutdown")
         case _:
             return None
 
 
-def report_of_failure(step: Step, error: str) -> Report | None:
+def report_of_failure(step: Step, failure: ClusterError) -> Report | None:
     """Return what to report when a step has failed for good; None if the step must succeed."""
+    error = TaskError(failure.task_reason or "not-started", str(failure))
+    if failure.hint:
+        error = error._replace(detail=failure.text, remedy=failure.hint)
     match step:
         case Step.PREPARE:
             return Report(TaskState.REJECTED, None, error)
         case Step.START:
-            return Report(TaskState.FAILED, None, f"starting container failed: {error}")
+            text = f"starting container failed: {failure}"
+            return Report(TaskState.FAILED, None, error._replace(text=text))
         case Step.POST_START:  # its container is then stopped
             return Report(TaskState.FAILED, None, error)
         case _:
@@ -303,17 +309,20 @@ def report_of_failure(step: Step, error: str) -> Report | None:
 def report_of_exit(container: ObservedContainer | None) -> Report:
     """Return complete for exit code 0, otherwise failed."""
     if container is None or container.exit_code is None:
-        return Report(TaskState.FAILED, None, "task: the container is gone")
+        gone = TaskError("container-gone", "task: the container is gone")
+        return Report(TaskState.FAILED, None, gone)
     if container.exit_code == 0:
-        return Report(TaskState.COMPLETE, "finished", "")
-    return Report(TaskState.FAILED, None, _non_zero_exit(container.exit_code, container.cause))
+        return Report(TaskState.COMPLETE, "finished")
+    text = _non_zero_exit(container.exit_code, container.cause)
+    detail = "" if container.reason == "out-of-memory" else container.cause
+    return Report(TaskState.FAILED, None, TaskError(container.reason, text, detail))
 
 
 def _unhealthy(container: ObservedContainer | None) -> Report:
     exit_code = container.exit_code if container is not None else None
     code = _EXIT_CODE_OF_SIGKILL if exit_code is None else exit_code
-    error = _non_zero_exit(code, UNHEALTHY) if code else f"task: stopped: {UNHEALTHY}"
-    return Report(TaskState.FAILED, None, error)
+    text = _non_zero_exit(code, UNHEALTHY) if code else f"task: stopped: {UNHEALTHY}"
+    return Report(TaskState.FAILED, None, TaskError("stopped-unhealthy", text))
 
 
 def _non_zero_exit(code: int, cause: str) -> str:

@@ -18,6 +18,7 @@ from cluster.agent.first_start import FIRST_LOOK_S, pause_s, starting_s, time_le
 from cluster.agent.task_health import (
     is_spared,
     must_await,
+    not_healthy_yet,
     ports_pause_s,
     with_failed_check,
     with_ports,
@@ -35,14 +36,13 @@ from cluster.agent.task_machine import (
 from cluster.errors import ClusterError, Unavailable
 from cluster.model.ids import TaskId
 from cluster.model.tasks.observed_container import PortState, completion_message
-from cluster.model.tasks.task import ContainerStatus, FailedCheck, Task, TaskStatus
+from cluster.model.tasks.task import NO_ERROR, ContainerStatus, Task, TaskError, TaskStatus
 from cluster.model.tasks.task_state import TaskState
-from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.units import Timestamp
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup, run_beside, wait_at_most
 from stack.engine_api.anonymous_volumes import is_deployed
-from stack.engine_api.phrases import NOT_HEALTHY_YET
 from stack.engine_api.rollout_rules import LOST_WITH_ENGINE
 
 RETRY_PAUSE_S = 1.0  # before a failed step is repeated
@@ -151,9 +151,8 @@ class TaskRunner:
             self._controller.close()
         except Exception as bug:  # a bug with one task must not end the others
             log.exception("task runner failed", task=self.task.id)
-            self._report(
-                Report(TaskState.FAILED, None, f"agent: internal error: {type(bug).__name__}")
-            )
+            error = TaskError("internal-error", f"agent: internal error: {type(bug).__name__}")
+            self._report(Report(TaskState.FAILED, None, error))
             await self._stop_after_bug()
         finally:
             self.ended.set()
@@ -206,7 +205,8 @@ class TaskRunner:
             if self.status.state is TaskState.RUNNING and not self.status.is_unhealthy:
                 self._amend(is_unhealthy=True)  # so that it gets no new connections while it stops
             output = await self._controller.check_output()  # the stop makes later checks fail
-            output = with_advice(output, self.task, self.status)
+            failed = await self._controller.check_failure()
+            output = with_advice(output, self.task, self.status, is_broken=failed.is_broken)
         if step is Step.AWAIT_HEALTH:
             self._report_reachable()
             await run_beside(self._await_health(), self._check_early())
@@ -237,12 +237,12 @@ class TaskRunner:
         error = await self._act(step)
         result = report_of_success(step, self._controller.container)
         if result is not None and step is Step.REPORT_END and await self._controller.is_lost():
-            why = f"{result.error or 'task'}: {LOST_WITH_ENGINE}"
-            result = Report(TaskState.FAILED, LOST_WITH_ENGINE, why)
+            why = f"{result.error.text or 'task'}: {LOST_WITH_ENGINE}"
+            result = Report(TaskState.FAILED, LOST_WITH_ENGINE, TaskError("lost-with-engine", why))
         if error is None:
             return result
         can_retry = isinstance(error, Unavailable)
-        failure = None if can_retry else report_of_failure(step, str(error))
+        failure = None if can_retry else report_of_failure(step, error)
         if failure is None:
             self._report_delay(error)
             await self._pause(step.value, error)
@@ -267,9 +267,9 @@ class TaskRunner:
             is_explained = status.failed_check is not None or status.awaits_ports
             if is_slow and status.state is TaskState.STARTING and not is_explained:
                 output = await self._controller.check_output()
-                text = f"{NOT_HEALTHY_YET}{output}"
-                if output and text != status.error and self.status is status:
-                    self._report_hook(status.hooks_done, text)
+                error = not_healthy_yet(output)
+                if output and error.text != status.error and self.status is status:
+                    self._report_hook(status.hooks_done, error)
             pause = pause_s(self.status, self._controller.container, self._clock.now())
             await wait_at_most(pause, self._wake.wait())
 
@@ -282,7 +282,7 @@ class TaskRunner:
             await self._controller.look_at_ports()
         if passes and self._next_step() is Step.AWAIT_HEALTH:
             self.status = msgspec.structs.replace(self.status, is_unconfirmed=True)
-            self._report(Report(TaskState.RUNNING, "started", ""))
+            self._report(Report(TaskState.RUNNING, "started"))
             self._wake.set()
 
     async def _report_health(self) -> None:
@@ -290,11 +290,12 @@ class TaskRunner:
         container = self._controller.container
         if container is None or container.health != "unhealthy" or self._has_time():
             if self.status.failed_check is not None:
-                self._amend(failed_check=None, error="")
+                self.status = self.status.with_error(NO_ERROR)
+                self._amend(failed_check=None)
         elif self.status.failed_check is None:
-            lead_ns = round(await self._controller.failing_s() * SECOND_NS)
+            failed = await self._controller.check_failure()
             output = await self._controller.check_output()
-            failed = FailedCheck(lead_ns=lead_ns, has_data=container.has_data)
+            failed = msgspec.structs.replace(failed, has_data=container.has_data)
             log.info("task unhealthy", task=self.task.id)
             self._change(with_failed_check(self.task, self.status, failed, output))
 
@@ -304,7 +305,7 @@ class TaskRunner:
         if not must_await(self.task, self._ports):
             return False
         self._awaits_ports_since = self._awaits_ports_since or self._clock.now()
-        self._report(Report(TaskState.STARTING, TaskState.STARTING.spelled, ""))
+        self._report(Report(TaskState.STARTING, TaskState.STARTING.spelled))
         self._report_reachable()
         self._change(with_ports(self.status, self._ports, self._clock.now()))
         return True
@@ -428,16 +429,14 @@ class TaskRunner:
 
     def _report_delay(self, error: ClusterError) -> None:
         """Report why a task does not run yet, once for each reason."""
-        text = str(error)
         if isinstance(error, Interrupted) or self.status.state >= TaskState.RUNNING:
             return
-        if text != self.status.error:
-            self._amend(error=text)
+        self._change(self.status.with_error(TaskError("waiting", str(error))))
 
-    def _report_restore(self, done: int, text: str) -> None:
-        """Report that a dump is being read, or without a text that this is over."""
-        self.status = msgspec.structs.replace(self.status, awaits_dump=bool(text))
-        self._report_hook(done, text)
+    def _report_restore(self, done: int, running: TaskError) -> None:
+        """Report that a dump is being read, or with `NO_ERROR` that this is over."""
+        self.status = msgspec.structs.replace(self.status, awaits_dump=running != NO_ERROR)
+        self._report_hook(done, running)
 
     def _report_reachable(self) -> None:
         """Report that a starting container runs with all its data, so others may connect to it."""
@@ -451,9 +450,10 @@ class TaskRunner:
             warnings=tuple(controller.warnings), runs_init_scripts=controller.runs_init_scripts
         )
 
-    def _report_hook(self, done: int, text: str) -> None:
+    def _report_hook(self, done: int, running: TaskError) -> None:
         """Report how many hooks have succeeded, and what runs now."""
-        self._amend(hooks_done=done, error=text, container=self._container_status())
+        self.status = self.status.with_error(running)
+        self._amend(hooks_done=done, container=self._container_status())
 
     def _amend(self, **members: Any) -> None:
         """Report a change of the status within the same state."""
@@ -479,15 +479,16 @@ class TaskRunner:
         if observed is not None and observed.phase in {"running", "ended"}:
             hooks_done = max(hooks_done, len(self.task.steps))  # a status may have been lost
         warnings = self._controller.warnings if report.state >= TaskState.RUNNING else ()
-        error = f"{report.error}: {output}" if output else report.error
+        error = report.error
+        if output:
+            error = error._replace(text=f"{error.text}: {output}", detail=output)
         was_at_fault = self.status.failed_check is not None or self.status.awaits_ports
         if report.state is TaskState.SHUTDOWN and was_at_fault:
-            error = self.status.error
+            error = TaskError(self.status.reason, self.status.error, self.status.detail)
         self.status = TaskStatus(
             state=report.state,
             timestamp=self._clock.now(),
             message=self.status.message if report.message is None else report.message,
-            error=error,
             container=self._container_status(),
             ports=tuple(observed.ports) if observed is not None and has_ports else (),
             is_unconfirmed=self.status.is_unconfirmed,
@@ -497,11 +498,11 @@ class TaskRunner:
             unsafe_databases=() if report.state.is_terminal else self.status.unsafe_databases,
             runs_init_scripts=self._controller.runs_init_scripts,
             port_wait_ns=self._port_wait_ns() if report.state.is_terminal else 0,
-        )
+        ).with_error(error)
         if report.state is TaskState.RUNNING:
             self.status = with_ports(self.status, self._ports, self._clock.now())
-        if report.error:
-            log.info("task failed", task=self.task.id, error=report.error)
+        if report.error.text:
+            log.info("task failed", task=self.task.id, error=report.error.text)
         self._on_status(self.task.id, self.status)
 
     def _port_wait_ns(self) -> int:

@@ -38,7 +38,7 @@ from cluster.model.nodes.node import Node
 from cluster.model.services.endpoint import NetworkAttachment, VirtualIp, address_key
 from cluster.model.services.service import Service
 from cluster.model.stack import StackRevision
-from cluster.model.tasks.task import Task
+from cluster.model.tasks.task import Task, TaskError
 from cluster.model.tasks.task_state import TaskState, Writer, may_move
 from cluster.model.units import Timestamp
 from cluster.rules.services import fixed_address_problem
@@ -203,7 +203,7 @@ class Allocator:
                 updated.append(_pending(state, task, networks, now))
             except ClusterError as error:
                 if task.status.error != str(error):
-                    status = replace(task.status, error=str(error))
+                    status = task.status.with_error(TaskError("not-started", str(error)))
                     updated.append(replace(task, status=status))
         return ChangePlan(update=tuple(updated))
 

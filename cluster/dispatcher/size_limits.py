@@ -52,6 +52,8 @@ def truncated_status(status: TaskStatus, task: Task) -> TaskStatus:
         status,
         message=status.message[:_LONGEST_TEXT],
         error=status.error[:_LONGEST_TEXT],
+        detail=status.detail[:_LONGEST_TEXT],
+        remedy=status.remedy[:_LONGEST_WARNING],
         warnings=tuple(one[:_LONGEST_WARNING] for one in status.warnings[:_MOST_WARNINGS]),
         unsafe_databases=tuple(map(_truncated_database, status.unsafe_databases[:_MOST_WARNINGS])),
         container=container,

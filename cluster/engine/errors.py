@@ -12,6 +12,8 @@ from typing import Any, Final
 import msgspec
 
 from cluster import errors
+from stack.engine_api.docker_phrases import NO_BIND_SOURCE, NO_PROGRAM, NO_SPACE, PORT_TAKEN
+from stack.engine_api.task_reasons import TaskReason
 
 _KINDS: Final[Mapping[int, type[errors.ClusterError]]] = {
     400: errors.InvalidArgument,
@@ -31,6 +33,12 @@ _SIGNS_OF_A_RESTART: Final = (  # of the engine or of its containerd: the reques
     "daemon is shutting down",
     "ttrpc: closed",
 )
+_REASONS: Final[Mapping[TaskReason, tuple[str, ...]]] = {
+    "no-bind-source": (NO_BIND_SOURCE,),
+    "no-space": (NO_SPACE,),
+    "port-taken": PORT_TAKEN,
+    "no-program": NO_PROGRAM,
+}
 
 
 class EngineFailure(errors.ClusterError):
@@ -42,7 +50,8 @@ def response_error(status: int, body: bytes) -> errors.ClusterError:
     message = response_message(status, body)
     if status == _INTERNAL_SERVER_ERROR and any(sign in message for sign in _SIGNS_OF_A_RESTART):
         return errors.Unavailable(message)
-    return _KINDS.get(status, EngineFailure)(message)
+    reasons = (reason for reason, signs in _REASONS.items() if any(s in message for s in signs))
+    return _KINDS.get(status, EngineFailure)(message).because(next(reasons, ""))
 
 
 class EngineUnreachable(errors.Unavailable):

@@ -56,8 +56,8 @@ from cluster.executor.mounts.mounted_files import mounted_files
 from cluster.executor.mounts.read_only_paths import give_private_files, write_files
 from cluster.executor.node_parts import NodeParts
 from cluster.executor.observed_container import (
+    check_failure,
     failed_check,
-    failing_s,
     visited_address,
     without_secrets,
 )
@@ -78,7 +78,7 @@ from cluster.model.nodes.node import NodeDescription
 from cluster.model.stack import stack_of
 from cluster.model.tasks.hooks import HookResult, step_task
 from cluster.model.tasks.observed_container import ObservedContainer, PortState
-from cluster.model.tasks.task import Checks, Task, UnsafeDatabase
+from cluster.model.tasks.task import Checks, FailedCheck, Task, UnsafeDatabase
 from cluster.model.units import SECOND_NS
 from cluster.runtime.log import log
 from cluster.runtime.task_group import unavailable_after, wait_at_most
@@ -144,7 +144,7 @@ class ContainerController:
         if found is None or not found.exit_code:
             return found
         cause = self._node.hooks.value.why_ended(self.task)
-        return msgspec.structs.replace(found, cause=cause) if cause else found
+        return msgspec.structs.replace(found, cause=cause, reason="fenced") if cause else found
 
     @property
     def warnings(self) -> list[str]:
@@ -306,10 +306,10 @@ class ContainerController:
         variables = inspected["Config"].get("Env") or ()
         return first_and_last_lines(without_secrets(failed_check(inspected), variables, secrets))
 
-    async def failing_s(self) -> float:
+    async def check_failure(self) -> FailedCheck:
         with contextlib.suppress(ClusterError):
-            return failing_s(await self._engine.inspect(self._id()))
-        return 0
+            return check_failure(await self._engine.inspect(self._id()))
+        return FailedCheck()
 
     async def port_states(self, checks: Checks) -> list[PortState]:
         container = self.container

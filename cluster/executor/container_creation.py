@@ -24,8 +24,7 @@ from cluster.model.tasks.hooks import extensions_of
 from cluster.model.tasks.task import Task
 from cluster.runtime.log import log
 from stack.engine_api.databases import is_database
-from stack.engine_api.docker_phrases import NO_BIND_SOURCE, NO_SUCH_IMAGE
-from stack.engine_api.phrases import NEVER_PULLED
+from stack.engine_api.docker_phrases import NO_SUCH_IMAGE
 from stack.engine_api.well_known import TASK_ID_LABEL
 
 
@@ -67,7 +66,7 @@ class ContainerCreation:
                 raise
             if pull_policy == "never" and not await self._node.images.is_on_managers(image):
                 raise NotFound(
-                    f"{NO_SUCH_IMAGE}: {image} ({NEVER_PULLED}: load it on this node, or "
+                    f"{NO_SUCH_IMAGE}: {image} (its pull_policy is never: load it on this node, or "
                     "allow pulling)"
                 ) from error
             payload["Image"] = await self._node.images.pull(image, self._login())
@@ -98,14 +97,14 @@ class ContainerCreation:
         except FailedPrecondition as error:
             log.info("container name is taken", task=self._task.id, error=str(error))
         except InvalidArgument as error:
-            if NO_BIND_SOURCE not in str(error):
+            if error.task_reason != "no-bind-source":
                 raise
             advice = (
                 "it is not created, even with create_host_path, so that no task starts without its "
                 "data: keep the service on the node that has the path "
                 "(deploy.placement.constraints), or use a volume or a config"
             )
-            raise InvalidArgument(f"{error}: {advice}") from error
+            raise InvalidArgument(f"{error}: {advice}").because(error.task_reason) from error
         if (adopted := await self._adopt_or_remove(name)) is not None:
             return adopted
         return await self._engine.create(name, payload, api_version)

@@ -22,7 +22,6 @@ from cluster.engine.engine import Engine
 from cluster.engine.freezes import freezes
 from cluster.errors import ClusterError, NotFound
 from cluster.executor.observed_container import (
-    OUT_OF_MEMORY,
     engine_health,
     inspected_container,
     is_up_to_date,
@@ -305,8 +304,9 @@ class ContainerMonitor:
             self._put(task_id, replace(container, health=health))
 
     def _end(self, task_id: TaskId, container: ObservedContainer, exit_code: int) -> None:
-        cause = OUT_OF_MEMORY if exit_code and task_id in self._out_of_memory else ""
-        ended = replace(container, phase="ended", pid=0, exit_code=exit_code, cause=cause, ports=())
+        ended = replace(container, phase="ended", pid=0, exit_code=exit_code, ports=())
+        if exit_code and task_id in self._out_of_memory:
+            ended = ended.out_of_memory()
         self._put(task_id, ended)
 
     def _mark_removed(self, task_id: TaskId) -> None:

@@ -39,7 +39,6 @@ from cluster.model.networks.network_view import (
 from cluster.model.networks.port_guard import ContainerGuards
 from cluster.model.tasks.task import Task
 from cluster.runtime.log import log
-from stack.engine_api.phrases import NETWORK_NAME_TAKEN
 from stack.engine_api.well_known import TASK_ID_LABEL
 
 _COMPOSE_KEY_LABEL: Final = "com.docker.compose.network"
@@ -155,7 +154,7 @@ class EngineNetworks:
         if not (_is_ours(former) or _is_reservation(former)):
             short_id = former["Id"][:SHORT_ID]
             raise FailedPrecondition(
-                f"network {network.name}: this node's engine {NETWORK_NAME_TAKEN} "
+                f"network {network.name}: this node's engine has a network of that name already "
                 f"({short_id}); remove it there, with 'docker compose down' "
                 f"(without -v) or 'docker network rm {short_id}'"
             )

@@ -1,6 +1,6 @@
 """Reads the state of a container from the engine's responses; `container_monitor` keeps it.
 
-This module matches text of the container runtimes.
+This module matches text of the Docker Engine and of the container runtimes.
 """
 
 from collections.abc import Iterable
@@ -12,8 +12,8 @@ from cluster.engine.freezes import freezes
 from cluster.model.networks.network_view import ADDRESS_OPTION, GATEWAY_OPTION
 from cluster.model.services.endpoint import PortConfig, Protocol
 from cluster.model.tasks.observed_container import Health, ObservedContainer, Phase
-from stack.engine_api import phrases
-from stack.engine_api.phrases import EXITED_WITH
+from cluster.model.tasks.task import FailedCheck
+from cluster.model.units import SECOND_NS
 from stack.engine_api.redaction import HIDDEN, redacted, redacted_option
 
 _PHASES: dict[str, Phase] = {
@@ -31,8 +31,9 @@ _RETRIES = 3  # the engine's default
 _NOT_STARTED = (-1, 126, 128)  # the engine's codes for a check that the runtime has refused
 _FROZEN_SHARE = 0.5  # a check that hangs by itself may span a short freeze too
 _CANNOT_RUN = (126, 127)  # a shell's exit codes
+_TIMED_OUT = (28, 124)  # the exit codes of curl and of timeout(1)
+_ENGINE_TIMEOUT = "Health check exceeded timeout"  # before the output of the check
 _SHORTEST_SECRET = 4  # shorter values are part of any text
-OUT_OF_MEMORY = str(phrases.OUT_OF_MEMORY)
 
 
 def inspected_container(response: dict[str, Any], known: Health = "starting") -> ObservedContainer:
@@ -44,12 +45,11 @@ def inspected_container(response: dict[str, Any], known: Health = "starting") ->
     mounts = response.get("Mounts") or ()
     has_ended = phase == "ended"
     exit_code = int(state.get("ExitCode") or 0)
-    cause = OUT_OF_MEMORY if state.get("OOMKilled") else str(state.get("Error") or "")
     has_code = has_ended or (phase == "created" and exit_code != 0)
     writable = [mount for mount in mounts if mount.get("RW")]
     kinds = {mount.get("Type") for mount in writable if not _is_socket(mount)}
     has_volume = bool(config.get("Volumes")) or "volume" in kinds
-    return ObservedContainer(
+    container = ObservedContainer(
         container_id=response["Id"],
         phase=phase,
         health=_HEALTH.get(health, "none"),
@@ -58,11 +58,12 @@ def inspected_container(response: dict[str, Any], known: Health = "starting") ->
         has_data=has_volume or "bind" in kinds,
         pid=state.get("Pid") or 0,
         exit_code=exit_code if has_code else None,
-        cause=cause if has_ended else "",
+        cause=str(state.get("Error") or "") if has_ended else "",
         ports=ports_of(_published(response)) if phase == "running" else (),
         stop_signal=config.get("StopSignal") or "",
         hostname=config.get("Hostname") or "",
     )
+    return container.out_of_memory() if has_ended and state.get("OOMKilled") else container
 
 
 def _is_socket(mount: dict[str, Any]) -> bool:
@@ -125,8 +126,8 @@ def failed_check(response: dict[str, Any]) -> str:
     output = str(failed[-1].get("Output") or "").lstrip()
     code = failed[-1]["ExitCode"]
     if not output:
-        return f"the check {EXITED_WITH} {code}, without output"
-    return f"the check {EXITED_WITH} {code}: {output}" if code in _CANNOT_RUN else output
+        return f"the check exited with {code}, without output"
+    return f"the check exited with {code}: {output}" if code in _CANNOT_RUN else output
 
 
 def gateway_options(response: dict[str, Any]) -> dict[str, str]:
@@ -141,15 +142,22 @@ def visited_address(response: dict[str, Any]) -> str:
     return gateway_options(response).get(ADDRESS_OPTION, "").partition("/")[0]
 
 
-def failing_s(response: dict[str, Any]) -> float:
-    """Return the time from the start of the first failed check in a row to the end of the last."""
+def check_failure(response: dict[str, Any]) -> FailedCheck:
+    """Describe the failed checks in a row; the exit code of the newest says how they fail."""
     checks = (response["State"].get("Health") or {}).get("Log") or ()
     failed = list(takewhile(lambda check: check.get("ExitCode"), reversed(checks)))
     if not failed:
-        return 0
+        return FailedCheck()
     began = datetime.fromisoformat(failed[-1]["Start"])
     ended = datetime.fromisoformat(failed[0]["End"])
-    return max(0, (ended - began).total_seconds())
+    code = failed[0]["ExitCode"]
+    # No program can exit with a negative code, so such an entry begins with the engine's words.
+    is_cut_off = code < 0 and str(failed[0].get("Output")).startswith(_ENGINE_TIMEOUT)
+    return FailedCheck(
+        lead_ns=round(max(0, (ended - began).total_seconds()) * SECOND_NS),
+        is_slow=is_cut_off or code in _TIMED_OUT,
+        is_broken=not is_cut_off and code in (*_CANNOT_RUN, *_NOT_STARTED),
+    )
 
 
 def without_secrets(output: str, variables: Iterable[str], contents: Iterable[bytes]) -> str:

@@ -20,7 +20,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from shlex import quote
 from typing import Final
 
-from cluster.locality.place import AllowedNodes, condition_of
+from cluster.locality.place import AllowedNodes, condition_of, refused
 from cluster.locality.places import suits
 from cluster.locality.storage import PathIndex, Storage, StorageMap, mounted_by, storage_map
 from cluster.model.cluster import Cluster
@@ -68,9 +68,9 @@ def place_of_path(state: ClusterState, path: Storage, task: Task, now: Timestamp
         return AllowedNodes(nodes=frozenset(usable), reason=f"{path} is on {names}")
     for node_id, node in found.items():
         condition = condition_of(node, now) if node else "was removed from the cluster"
-        return AllowedNodes(
-            refusal=f"{path} is on {nodes[node_id]}, which {condition}: to use that path on"
-            f" another node, run `stack volume use {quote(path.name)} NODE`"
+        return refused(
+            f"{path} is on {nodes[node_id]}, which {condition}",
+            f"to use that path on another node, run `stack volume use {quote(path.name)} NODE`",
         )
     return AllowedNodes()
 

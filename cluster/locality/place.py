@@ -1,7 +1,7 @@
 """Describes where a task may run because of its storage, and why."""
 
 from collections.abc import Iterable
-from typing import Final
+from typing import Final, NamedTuple
 
 from cluster.model.ids import NodeId
 from cluster.model.nodes.node import Node
@@ -35,6 +35,29 @@ class AllowedNodes(ObjectStruct, frozen=True, kw_only=True, gc=False):
     remedy: str = ""
 
 
+class Offer(NamedTuple):
+    """How the lost volumes of a service and its stack can come back.
+
+    Attributes:
+        until: the time at which the text has to be worded anew, as it has an age in it.
+        can_restore: the text has a command that restores backups.
+        failover_after_s: all of that happens automatically once the node has been down so long.
+    """
+
+    remedy: str
+    until: Timestamp
+    can_restore: bool = False
+    failover_after_s: int = 0
+
+    @property
+    def text(self) -> str:
+        """The remedy, and when it is applied automatically."""
+        if not self.failover_after_s:
+            return self.remedy
+        when = f"once the node has been down for over {self.failover_after_s}s"
+        return f"{self.remedy}, which happens automatically {when}"
+
+
 def refused(problem: str, remedy: str) -> AllowedNodes:
     """Return the place of a task that runs nowhere until a person has applied the remedy."""
     return AllowedNodes(refusal=f"{problem}: {remedy}", problem=problem, remedy=remedy)
@@ -51,7 +74,7 @@ def common_place(places: Iterable[AllowedNodes], way_out: str) -> AllowedNodes:
             continue
         reasons.append(place.reason)
         if allowed and not allowed & place.nodes:
-            return AllowedNodes(refusal=f"{' and '.join(reasons)}: {way_out}")
+            return refused(" and ".join(reasons), way_out)
         allowed = allowed & place.nodes if allowed else place.nodes
     return AllowedNodes(nodes=allowed, reason="; ".join(reasons))
 

@@ -18,9 +18,11 @@ from collections.abc import Collection, Iterator, Mapping
 from functools import cached_property, lru_cache
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from cluster.errors import InvalidArgument
 from cluster.locality.exchanges import BEING_RESTORED, unfinished_volumes
-from cluster.locality.place import AllowedNodes, common_place, condition_of
+from cluster.locality.place import AllowedNodes, common_place, condition_of, refused
 from cluster.locality.restored import doubt_about
 from cluster.locality.storage import Use, elsewhere_in, uses_of
 from cluster.locality.vanished import may_begin_empty
@@ -153,16 +155,16 @@ class VolumePlaces:
         for left in self._state.cluster.left_volumes if self._state.cluster else ():
             there = (n for n in self._nodes_with(name) if n.shown_name == left.node_name)
             if left.name == name and any(there):
-                return AllowedNodes(
-                    refusal=f"{left.node_name} has volume {name} as it was before a recovery: wait"
-                    f" until that is set aside, or choose: `stack volume use {name} NODE`"
+                return refused(
+                    f"{left.node_name} has volume {name} as it was before a recovery",
+                    f"wait until that is set aside, or choose: `stack volume use {name} NODE`",
                 )
         having = [node for node in self._nodes_with(name) if may_have_data(node, name)]
         if len(having) > 1 and self._shares(task, name) and not is_on_each_node(self._state, name):
             names = ", ".join(sorted(node.shown_name for node in having))
-            return AllowedNodes(
-                refusal=f"volume {name} is on several nodes ({names}), each with its own data:"
-                f" choose one with `stack volume use {name} NODE`"
+            return refused(
+                f"volume {name} is on several nodes ({names}), each with its own data",
+                f"choose one with `stack volume use {name} NODE`",
             )
         if len(having) == 1 and len(self._nodes_with(name)) > 1:  # the others have no data in it
             return self._on_node(name, having[0].id, task)
@@ -186,9 +188,7 @@ class VolumePlaces:
 
     def _on_home(self, name: str, home: VolumeHome, task: Task) -> AllowedNodes:
         if home.is_awaited:
-            return AllowedNodes(
-                refusal=f"volume {name} is not restored yet: see `stack backup offsite ls`"
-            )
+            return refused(f"volume {name} is not restored yet", "see `stack backup offsite ls`")
         node = self._state.node(home.node_id)
         if node is None:
             refusal = _removed(name, home.node_name)
@@ -225,7 +225,7 @@ class VolumePlaces:
         if not node.accepts_tasks:
             refusal = f"{where}, which {condition_of(node, self._now)}"
             if node.status.state == "ready" and node.spec.availability == "drain":
-                refusal += f": `stack volume move {name} NODE` moves it to another node"
+                return refused(refusal, f"`stack volume move {name} NODE` moves it to another node")
             if node.status.state != "down":
                 return AllowedNodes(refusal=refusal)
             last_resort = (
@@ -360,7 +360,7 @@ def _waiting_for_report(name: str, node: Node) -> AllowedNodes:
     if is_down:
         problem += " and is down"
     way_out = f"see `stack cluster doctor`, or choose a node with `stack volume use {name} NODE`"
-    return AllowedNodes(refusal=f"{problem}: {way_out}", is_brief=not is_down)
+    return replace(refused(problem, way_out), is_brief=not is_down)
 
 
 def _lacks(node: Node, name: str) -> bool:
@@ -370,7 +370,7 @@ def _lacks(node: Node, name: str) -> bool:
 
 def _on_removed(name: str, node: str) -> AllowedNodes:
     """Return the place of a volume without a home, which therefore has no backups either."""
-    return AllowedNodes(refusal=f"{_removed(name, node)}: {_without_backup(name)}")
+    return refused(_removed(name, node), _without_backup(name))
 
 
 def _removed(name: str, node: str) -> str:

@@ -26,7 +26,7 @@ from cluster.locality.caches import is_cache
 from cluster.locality.exchanges import exchanges_in
 from cluster.locality.left_volumes import is_left_on, with_left
 from cluster.locality.paths import homes_of_path
-from cluster.locality.place import AllowedNodes, condition_of
+from cluster.locality.place import AllowedNodes, condition_of, refused
 from cluster.locality.places import suits
 from cluster.locality.restored import doubt_about
 from cluster.locality.storage import Storage, StorageGroup, mounted_by, storage_map, uses_of
@@ -296,9 +296,10 @@ def _old_copy_on(
     for volume in node.volumes or ():
         if volume.name in leaving and volume.content not in UNWRITTEN:
             remove = f"stack volume rm --node {quote(node.shown_name)} {volume.name}"
-            return AllowedNodes(
-                refusal=f"volume {volume.name} cannot be made anew on {node.shown_name}, which has"
-                f" other data of that name: `{remove}` deletes that"
+            return refused(
+                f"volume {volume.name} cannot be made anew on {node.shown_name}, which has"
+                " other data of that name",
+                f"`{remove}` deletes that",
             )
     return AllowedNodes()
 

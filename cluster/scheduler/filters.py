@@ -17,7 +17,7 @@ from cluster.model.nodes.node import NETWORK_PLUGIN
 from cluster.model.placement import Platform
 from cluster.model.services.generic_resources import NO_GENERIC, GenericPool, amounts_of
 from cluster.model.services.resources import GenericResource
-from cluster.model.tasks.task import ONE_OFF, Task
+from cluster.model.tasks.task import ONE_OFF, Task, TaskError
 from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.requirements import Requirements, SlotId, reservations_of, slot_id_of
 from stack.engine_api.docker_phrases import (
@@ -27,9 +27,19 @@ from stack.engine_api.docker_phrases import (
     NODES_UNAVAILABLE,
     UNMET_CONSTRAINTS,
 )
-from stack.engine_api.phrases import DISK_NEARLY_FULL
+from stack.engine_api.task_reasons import UnplacedReason
+from stack.engine_api.wording import counted
 
 _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
+
+_REASONS: dict[str, UnplacedReason] = {
+    "disk": "disks-full",
+    "resources": "no-resources",
+    "host ports": "host-port-in-use",
+    "ready": "nodes-unavailable",
+    "constraints": "unmet-constraints",
+}
+"""The first of these filters that has refused a node gives the task its reason."""
 
 
 class Allowance:
@@ -202,7 +212,7 @@ def _is_below_maximum(load: NodeLoad, requirements: Requirements, _: Allowance) 
     return load.tasks_of_service.get(requirements.service_id, 0) < requirements.max_replicas
 
 
-@_filter("disk", lambda r: r.node.needs_disk, f"{DISK_NEARLY_FULL} on {{}}")
+@_filter("disk", lambda r: r.node.needs_disk, "disk nearly full on {}")
 def _has_disk(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
     """No disk of the node is nearly full, or the task belongs there."""
     return not load.node.full_disks
@@ -245,21 +255,27 @@ class Pipeline:
                 return False
         return True
 
-    def explain(self, loads: Iterable[NodeLoad], remark: str = "") -> str:
+    def explain(self, loads: Iterable[NodeLoad], remark: str = "") -> TaskError:
         """Return why all the nodes were refused: the most frequent reason first, `remark` last."""
-        refusals = dict.fromkeys((rule.refusal for rule in self._filters), 0)
+        refusals = dict.fromkeys(self._filters, 0)
         for load in loads:
             for rule in self._filters:
                 if not rule.accepts(load, self.requirements, NO_ALLOWANCE):
-                    refusals[rule.refusal] += 1
+                    refusals[rule] += 1
                     break
-        reasons = "; ".join(
-            refusal.format("1 node" if count == 1 else f"{count} nodes")
-            for refusal, count in Counter(refusals).most_common()
+        texts = {
+            rule.name: rule.refusal.format(counted(count, "node"))
+            for rule, count in Counter(refusals).most_common()
             if count
-        )
-        reasons = "; ".join(filter(None, (reasons, remark)))
-        return f"{NO_SUITABLE_NODE} ({reasons})" if reasons else NO_SUITABLE_NODE
+        }
+        reasons = [reason for name, reason in _REASONS.items() if name in texts]
+        reason: UnplacedReason = reasons[0] if reasons else "no-node"
+        return unplaced(reason, "; ".join(filter(None, (*texts.values(), remark))))
+
+
+def unplaced(reason: UnplacedReason, why: str) -> TaskError:
+    """Return the error of a task for which there is no node."""
+    return TaskError(reason, f"{NO_SUITABLE_NODE} ({why})" if why else NO_SUITABLE_NODE, why)
 
 
 def _fits(wanted: Platform, actual: Platform) -> bool:

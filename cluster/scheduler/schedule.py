@@ -50,7 +50,7 @@ from cluster.locality.drains import wait_for_move
 from cluster.locality.former_writers import FormerWriters
 from cluster.locality.fronts.places import FrontPlaces
 from cluster.locality.left_directories import why_outdated
-from cluster.locality.place import AllowedNodes
+from cluster.locality.place import AllowedNodes, Offer
 from cluster.locality.places import suits
 from cluster.locality.renewal import runs_left_with, with_renewed
 from cluster.locality.runs import tasks_at_work, why_not_beside, written_alone
@@ -63,7 +63,7 @@ from cluster.model.meta import Meta
 from cluster.model.nodes.node import Node
 from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
-from cluster.model.tasks.task import Task, TaskStatus
+from cluster.model.tasks.task import Task, TaskError, TaskStatus
 from cluster.model.tasks.task_state import TaskState, Writer, may_move
 from cluster.model.tasks.volume_mounts import all_mounts, has_own_data, mounts_of
 from cluster.model.units import Timestamp
@@ -73,6 +73,7 @@ from cluster.scheduler.filters import (
     Allowance,
     Pipeline,
     allowance_on,
+    unplaced,
 )
 from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.node_set import LoadCache, NodeSet
@@ -81,8 +82,6 @@ from cluster.scheduler.ranking import Accepts, RankingCriteria
 from cluster.scheduler.requirements import NodeRequirements, Requirements, requirements_of
 from cluster.store.change import NOTHING, Change, ChangePlan, Deleted, Updated
 from cluster.store.state import ClusterState
-from stack.engine_api.docker_phrases import NO_SUITABLE_NODE
-from stack.engine_api.phrases import WAITING
 
 PENDING_TASKS = "pending"
 """The only key: all pending tasks are decided together."""
@@ -91,9 +90,8 @@ ASSIGNED_MESSAGE = "scheduler assigned task to node"
 CONFIRMED_MESSAGE = "scheduler confirmed task can run on preassigned node"
 
 
-FindOffer = Callable[[ClusterState, Service, Timestamp], tuple[str, Timestamp] | None]
-"""Returns how the lost volumes of a service and its stack can come back, and until when that text
-is right; None for no way."""
+FindOffer = Callable[[ClusterState, Service, Timestamp], Offer | None]
+"""Returns how the lost volumes of a service and its stack can come back; None for no way."""
 
 
 class Scheduler:
@@ -229,7 +227,7 @@ class _Pass:
         self._now = now
         self._cache = cache
         self._offers = offers
-        self._ways_out: dict[str, list[str]] = {}  # by stack, or by the ID of a service without one
+        self._found_offers: dict[str, Offer | None] = {}  # by stack, or by a lone service's ID
         self._places = TaskPlaces(state, now)
         self._fronts = FrontPlaces(state)
         self._renewed: Cluster | None = None  # once volumes were made anew
@@ -296,9 +294,9 @@ class _Pass:
         Return whether it was refused. The reason is written to the task's status.
         """
         if why := self._places.volumes.hold_on(task):
-            self._refuse([task], f"{WAITING}{why}")
+            self._refuse([task], _waiting(why))
         elif why := why_outdated(self._state, task):
-            self._refuse([task], f"{NO_SUITABLE_NODE} ({why})")
+            self._refuse([task], unplaced("data-unavailable", why))
         return bool(why)
 
     def _refuse_if_beside_run(self, task: Task) -> bool:
@@ -313,7 +311,7 @@ class _Pass:
         else:
             others = self._runs
         if why := why_not_beside(task, others, self._state):
-            self._refuse([task], f"{WAITING}{why}")
+            self._refuse([task], _waiting(why))
         return bool(why)
 
     @cached_property
@@ -327,7 +325,7 @@ class _Pass:
             try:
                 pipeline = Pipeline(requirements_of(group[0], self._state))
             except InvalidArgument as error:  # a constraint cannot be parsed
-                self._refuse(group, f"{NO_SUITABLE_NODE} ({error})")
+                self._refuse(group, unplaced("no-node", str(error)))
             else:
                 yield group, pipeline
 
@@ -541,27 +539,38 @@ class _Pass:
                 return True
         return False
 
-    def _ways_out_for(self, task: Task) -> list[str]:
-        """Return the offers for a task's lost data, and note when their text may change."""
+    def _offer_for(self, task: Task) -> Offer | None:
+        """Return the offer for a task's lost data, and note when its text may change."""
         service = self._state.service_of(task)
         if service is None:
-            return []
+            return None
         owner = stack_of(service.spec.labels) or service.id
-        if owner not in self._ways_out:
+        if owner not in self._found_offers:
             found = (find(self._state, service, self._now) for find in self._offers)
-            offers = list(filter(None, found))
-            self._ways_out[owner] = [text for text, _ in offers]
-            self._wakes += (valid_until for _, valid_until in offers)
-        return self._ways_out[owner]
+            self._found_offers[owner] = next(filter(None, found), None)
+            if offer := self._found_offers[owner]:
+                self._wakes.append(offer.until)
+        return self._found_offers[owner]
 
-    def _why_refused(self, task: Task, place: AllowedNodes) -> str:
+    def _why_refused(self, task: Task, place: AllowedNodes) -> TaskError:
         """Return the error of a task that has no place, and note when that text may change."""
-        ways_out = self._ways_out_for(task) if place.lost else []
+        offer = self._offer_for(task) if place.lost else None
         if place.until is not None:
             self._wakes.append(place.until)
-        why = "; ".join(filter(None, (place.refusal, *(ways_out or [place.last_resort]))))
-        # clients count a missing node as a failed deployment, but not a short wait
-        return f"{WAITING}{why}" if place.is_brief else f"{NO_SUITABLE_NODE} ({why})"
+        why = "; ".join(filter(None, (place.refusal, offer.text if offer else place.last_resort)))
+        if place.is_brief:  # a missing node fails a deployment, but a short wait does not
+            return _waiting(why)
+        remedy = offer.remedy if offer else place.last_resort or place.remedy
+        if not remedy:
+            return unplaced("no-node", why)
+        error = unplaced(
+            "data-restorable" if offer and offer.can_restore else "data-unavailable", why
+        )
+        return error._replace(
+            detail=place.problem or place.refusal,
+            remedy=remedy,
+            failover_after_s=offer.failover_after_s if offer else 0,
+        )
 
     def _after_former_writers(self, task: Task, place: AllowedNodes) -> AllowedNodes:
         """Refuse a place while there are former writers, and stop them.
@@ -640,13 +649,16 @@ class _Pass:
         if task.one_off is not None:
             self._runs.append(placed)
 
-    def _refuse(self, tasks: list[Task], reason: str) -> None:
-        """Write the reason to the status of each task, unless it is there already."""
-        self._updated.extend(
-            replace(task, status=replace(task.status, error=reason))
-            for task in tasks
-            if task.status.error != reason
-        )
+    def _refuse(self, tasks: list[Task], error: TaskError) -> None:
+        """Write the error to the status of each task, unless it is there already."""
+        for task in tasks:
+            status = task.status.with_error(error)
+            if status != task.status:
+                self._updated.append(replace(task, status=status))
+
+
+def _waiting(why: str) -> TaskError:
+    return TaskError("waiting", f"waiting: {why}")
 
 
 def _with_allowance(pipeline: Pipeline, task: Task, replaced: list[Task]) -> Accepts:

@@ -51,6 +51,11 @@ PASSED_OVER: Final = frozenset(
         "Cluster.discarded_data",  # without these two, backups stay until a user removes them
         "VolumeHome.has_default_backups",
         "StackRevision.inputs",  # the stack's next deployment sends them again
+        "TaskStatus.reason",  # without these four, the task shows the text of its error
+        "TaskStatus.detail",
+        "TaskStatus.remedy",
+        "TaskStatus.failover_after_s",
+        "FailedCheck.is_broken",  # without it, a deployment waits as for a slow start
     }
 )
 """Members that need no format, as nothing is lost if a manager of the last release drops them."""

@@ -2,6 +2,8 @@
 
 from typing import Any, Literal, NotRequired, TypedDict
 
+from stack.engine_api.task_reasons import TaskReason
+
 Json = dict[str, Any]
 """A JSON object without a type of its own, such as a service's spec."""
 
@@ -61,6 +63,9 @@ class TaskStatus(TypedDict, total=False):
     State: str
     Message: str
     Err: str
+    Reason: TaskReason
+    Cause: str
+    NextStep: str
     Warnings: list[str]
     Timestamp: str
     UnhealthySince: str

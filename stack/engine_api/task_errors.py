@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from stack.engine_api import docker_phrases, phrases
 from stack.engine_api.rollout_rules import LOST_WITH_ENGINE
 from stack.engine_api.well_known import FREE_SPACE
-from stack.engine_api.wording import counted
+from stack.engine_api.wording import as_sentence, counted
 
 _EXIT: Final = re.compile(rf"{docker_phrases.NON_ZERO_EXIT} \((\d+)\)(.*)", re.DOTALL)
 
@@ -160,8 +160,3 @@ def _needs_no_advice(error: str) -> bool:
         or any(phrase.is_in(error) for phrase in _NEED_NO_ADVICE)
         or docker_phrases.NO_BIND_SOURCE in error  # the node adds advice to the engine's error
     )
-
-
-def as_sentence(clause: str) -> str:
-    """Make a sentence of a clause; "" stays as it is."""
-    return f"{clause[0].upper()}{clause[1:]}." if clause else ""

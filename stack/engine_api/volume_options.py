@@ -7,7 +7,6 @@ client, the managers and the node compare them, all by this rule.
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
-from stack.engine_api.phrases import KEEPS_OPTIONS
 from stack.engine_api.redaction import HIDDEN, redacted_option
 from stack.engine_api.well_known import NAMESPACE_LABEL
 
@@ -75,7 +74,7 @@ def changed_values(current: Mapping[str, str], wanted: Mapping[str, str]) -> str
 def way_out(name: str) -> str:
     """Return what a user can do about a volume with other options."""
     return (
-        f"{KEEPS_OPTIONS} that it was made with: give it another name, or remove its "
+        "a volume keeps the options that it was made with: give it another name, or remove its "
         f"services, save its data with 'stack volume save {name} -o FILE' unless that is on a "
         f"device, run 'stack volume rm {name}' and deploy again"
     )

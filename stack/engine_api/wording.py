@@ -26,6 +26,11 @@ def counted(number: int, noun: str) -> str:
     return f"{number} {noun}{'' if number == 1 else 's'}"
 
 
+def as_sentence(clause: str) -> str:
+    """Make a sentence of a clause; "" stays as it is."""
+    return f"{clause[0].upper()}{clause[1:]}." if clause else ""
+
+
 def float_text(value: float) -> str:
     """Return a number as Go prints it: 1.0 is "1", 1e6 is "1e+06"."""
     text = repr(value).removesuffix(".0")  # the fewest digits that identify the number, as in Go

@@ -10,7 +10,7 @@ from cluster.commands.services import drop_service, with_spec
 from cluster.locality.storage import mounted_by
 from cluster.model.nodes.node import Node
 from cluster.model.services.service import Service, UpdateConfig
-from cluster.model.tasks.task import Task
+from cluster.model.tasks.task import Task, TaskError
 from cluster.model.tasks.task_state import TaskState
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import EXTENSION_LABEL
@@ -76,10 +76,10 @@ class Hosts(ClusterModel):
     def why(self, service: str) -> str:
         return self.wanted(service)[0].status.error
 
-    def _next_step(self, task: Task) -> tuple[float, TaskState, str] | None:
+    def _next_step(self, task: Task) -> tuple[float, TaskState, TaskError] | None:
         is_prepared = task.status.state is S.PREPARING and task.is_wanted
         if is_prepared and task.node_id in self.without_paths and any(mounted_by(task)):
-            return 0.2, S.REJECTED, "bind source path does not exist"
+            return 0.2, S.REJECTED, TaskError("no-bind-source", "bind source path does not exist")
         return super()._next_step(task)
 
 

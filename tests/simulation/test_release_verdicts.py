@@ -16,7 +16,7 @@ from cluster.commands.deployments.stacks import Deployment, WantedService, Watch
 from cluster.locality.claims import observe
 from cluster.model.services.service import RestartPolicy, UpdateConfig
 from cluster.model.stack import Rollout
-from cluster.model.tasks.task import FailedCheck, Task
+from cluster.model.tasks.task import FailedCheck, Task, TaskError
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, after
 from cluster.orchestrator.outdated_tasks import present_tasks
@@ -159,9 +159,10 @@ class Site(ClusterModel):
     def _behaviour(self, task: Task) -> Behaviour:
         return Behaviour(start_s=self._image(task).start_s)
 
-    def _report(self, task: Task, state: TaskState, error: str) -> None:
+    def _report(self, task: Task, state: TaskState, error: TaskError, exit_code: int = 1) -> None:
         task = replace(task, status=replace(task.status, failed_check=None))
-        super()._report(task, state, error or task.status.error)
+        former = TaskError(task.status.reason, task.status.error, task.status.detail)
+        super()._report(task, state, error if error.text else former, exit_code)
         if state is TaskState.STARTING:
             for seconds, members in self._image(task).reports.items():
                 self.later(seconds, lambda members=members: self.amend(task, members))

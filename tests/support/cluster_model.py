@@ -23,7 +23,7 @@ from cluster.locality.claims import observe
 from cluster.model.ids import NodeId, ServiceId, TaskId
 from cluster.model.nodes.node import Node
 from cluster.model.services.service import Service
-from cluster.model.tasks.task import Task
+from cluster.model.tasks.task import NO_ERROR, ContainerStatus, Task, TaskError
 from cluster.model.tasks.task_state import TRANSITIONS, TaskState, Writer, may_move
 from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.orchestrator.affected_services import SlotKeys
@@ -341,8 +341,8 @@ class ClusterModel:
         heapq.heappush(self._events, (moment, next(self._order), happen))
 
     def _with_steps(
-        self, task: Task, step: tuple[float, TaskState, str]
-    ) -> tuple[float, TaskState, str]:
+        self, task: Task, step: tuple[float, TaskState, TaskError]
+    ) -> tuple[float, TaskState, TaskError]:
         """Run the task's `pre_start` steps before it is ready."""
         delay_s, state, error = step
         if state is not S.READY or not task.steps:
@@ -353,7 +353,11 @@ class ClusterModel:
         delay_s += self._behaviour(task).step_s * len(ran)
         if failing is None:
             return delay_s, state, error
-        return delay_s, S.REJECTED, f"pre_start step {failing + 1} exited with 1"
+        return (
+            delay_s,
+            S.REJECTED,
+            TaskError("hook-failed", f"pre_start step {failing + 1} exited with 1"),
+        )
 
     def _failing_step(self, task: Task) -> int | None:
         failing = self._behaviour(task).failing_step
@@ -362,36 +366,41 @@ class ClusterModel:
     def _behaviour(self, task: Task) -> Behaviour:
         return self.behaviours.get(_image(task), Behaviour())
 
-    def _next_step(self, task: Task) -> tuple[float, TaskState, str] | None:
+    def _next_step(self, task: Task) -> tuple[float, TaskState, TaskError] | None:
         state, desired = task.status.state, task.desired_state
         behaviour = self._behaviour(task)
         if state.is_terminal:
             return None
         if not task.is_wanted:
-            return (behaviour.stop_s if state >= S.STARTING else 0.05), S.SHUTDOWN, ""
+            return (behaviour.stop_s if state >= S.STARTING else 0.05), S.SHUTDOWN, NO_ERROR
         match state:
             case S.ASSIGNED:
-                return 0.01, S.PREPARING, ""
+                return 0.01, S.PREPARING, NO_ERROR
             case S.PREPARING if behaviour.is_missing:
-                return 0.2, S.REJECTED, f"No such image: {_image(task)}"
+                return 0.2, S.REJECTED, TaskError("no-image", f"No such image: {_image(task)}")
             case S.PREPARING:
-                return behaviour.prepare_s, S.READY, ""
+                return behaviour.prepare_s, S.READY, NO_ERROR
             case S.READY if desired is not S.READY:
-                return 0.01, S.STARTING, ""
+                return 0.01, S.STARTING, NO_ERROR
             case S.STARTING:
-                return behaviour.start_s, S.RUNNING, ""
+                return behaviour.start_s, S.RUNNING, NO_ERROR
             case S.RUNNING if behaviour.crash_after_s is not None:
-                return behaviour.crash_after_s, S.FAILED, "task: non-zero exit (1)"
+                return (
+                    behaviour.crash_after_s,
+                    S.FAILED,
+                    TaskError("exited", "task: non-zero exit (1)"),
+                )
             case S.RUNNING if behaviour.finish_after_s is not None:
-                return behaviour.finish_after_s, S.COMPLETE, ""
+                return behaviour.finish_after_s, S.COMPLETE, NO_ERROR
             case _:
                 return None
 
-    def _report(self, task: Task, state: TaskState, error: str) -> None:
+    def _report(self, task: Task, state: TaskState, error: TaskError, exit_code: int = 1) -> None:
         assert may_move(Writer.AGENT, task.status.state, state)
-        status = replace(
-            task.status, state=state, timestamp=self.now, error=error, message=state.spelled
-        )
+        status = replace(task.status, state=state, timestamp=self.now, message=state.spelled)
+        status = status.with_error(error)
+        if error.reason == "exited":
+            status = replace(status, container=ContainerStatus(exit_code=exit_code))
         if task.status.state is S.PREPARING and state in (S.READY, S.REJECTED):
             failing = self._failing_step(task)
             done = len(task.steps) if failing is None else task.steps.index(failing)
@@ -402,7 +411,7 @@ class ClusterModel:
 
     def kill_container(self, task: Task) -> None:
         """End a running task with an error."""
-        self._report(task, S.FAILED, "task: non-zero exit (137)")
+        self._report(task, S.FAILED, TaskError("exited", "task: non-zero exit (137)"), 137)
         self.settle()
 
 

@@ -11,8 +11,9 @@ from cluster.model.messages.logs import LogLine, LogOptions
 from cluster.model.nodes.node import NodeDescription
 from cluster.model.services.endpoint import PortConfig
 from cluster.model.tasks.observed_container import PortState
-from cluster.model.tasks.task import Checks, Task
+from cluster.model.tasks.task import Checks, FailedCheck, Task
 from stack.engine_api.extensions import Hook
+from stack.engine_api.task_reasons import TaskReason
 from stack.version import VERSION
 
 Phase = Literal["created", "running", "ended", "removed"]
@@ -35,6 +36,7 @@ class FakeContainer:
     has_start_period: bool = False
     has_volume: bool = False
     has_data: bool = False
+    reason: TaskReason = "exited"
 
 
 class FakeExecutor:
@@ -189,8 +191,8 @@ class FakeController:
     async def unsafe_databases(self) -> None:
         return None
 
-    async def failing_s(self) -> float:
-        return 0
+    async def check_failure(self) -> FailedCheck:
+        return FailedCheck()
 
     async def port_states(self, checks: Checks) -> list[PortState]:
         return [PortState(port, port in self._executor.open_ports) for port in checks.ports]

@@ -19,7 +19,7 @@ from cluster.model.nodes.node import (
 from cluster.model.placement import Platform
 from cluster.model.services.resources import Resources
 from cluster.model.tasks.observed_container import ObservedContainer, PortState
-from cluster.model.tasks.task import Checks, Task
+from cluster.model.tasks.task import Checks, FailedCheck, Task
 from stack.engine_api.extensions import Hook
 from stack.version import VERSION
 
@@ -110,8 +110,8 @@ class IdleController:
     async def unsafe_databases(self) -> None:
         return None
 
-    async def failing_s(self) -> float:
-        return 0
+    async def check_failure(self) -> FailedCheck:
+        return FailedCheck()
 
     async def port_states(self, checks: Checks) -> list[PortState]:
         return [PortState(port, is_open=True) for port in checks.ports]

@@ -35,6 +35,7 @@ from cluster.store.formats import BASE_FORMAT
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import ContainerExtensions, DeviceRequest, PreStartStep
 from stack.engine_api.releases import release_of
+from stack.engine_api.task_reasons import TaskReason
 from stack.version import VERSION
 
 GIB = 1 << 30
@@ -230,6 +231,7 @@ def make_task(
     restarts: int = 0,
     message: str = "",
     error: str = "",
+    reason: TaskReason = "",
     running_since: float | None = None,
     spec_version: int | None = None,
     spec: TaskSpec | None = None,
@@ -246,7 +248,9 @@ def make_task(
         spec_version=service.spec_version if spec_version is None else spec_version,
         endpoint_spec=service.spec.endpoint_spec,
         desired_state=desired,
-        status=TaskStatus(state=state, timestamp=seconds(at), message=message, error=error),
+        status=TaskStatus(
+            state=state, timestamp=seconds(at), message=message, error=error, reason=reason
+        ),
         start_after=seconds(start_after),
         restarts=restarts,
         running_since=seconds(at if running_since is None else running_since)

@@ -11,6 +11,7 @@ import msgspec
 from cluster.api.convert.nodes import node_json
 from cluster.api.convert.objects import rfc3339
 from cluster.api.convert.services import service_json
+from cluster.api.convert.tasks import explanation_json
 from cluster.model.nodes.manager_lag import ManagerLag
 from cluster.model.nodes.node import Node
 from cluster.model.services.endpoint import EndpointSpec
@@ -21,7 +22,6 @@ from cluster.model.tasks.task import Task
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import port_settings_of
 from stack.engine_api.redaction import redacted
-from stack.engine_api.task_errors import explain
 from stack.engine_api.well_known import NAMESPACE_LABEL
 
 _SERVICE_MEMBERS: Final = ("ID", "CreatedAt", "UpdatedAt", "Endpoint", "UpdateStatus")
@@ -73,10 +73,7 @@ def service_overview_json(service: Service, state: ClusterState) -> dict[str, An
 
 
 def task_overview_json(task: Task) -> dict[str, Any]:
-    """Return a task without its settings, networks and version.
-
-    `Cause` and `NextStep` in its status explain its error to people.
-    """
+    """Return a task without its settings, networks and version."""
     status = task.status
     shown: dict[str, Any] = {
         "Timestamp": rfc3339(status.timestamp),
@@ -85,8 +82,7 @@ def task_overview_json(task: Task) -> dict[str, Any]:
     }
     if status.error:
         shown["Err"] = redacted(status.error)  # the engine may quote a command or mount options
-        explained = explain(shown["Err"])
-        shown |= kept(Cause=explained.cause, NextStep=explained.next_step)
+        shown |= explanation_json(status)
     if status.failed_check is not None:
         shown["UnhealthySince"] = rfc3339(task.health_changed_at)
     shown |= kept(ClosedPorts=list(status.closed_ports))

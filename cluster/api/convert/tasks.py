@@ -14,10 +14,12 @@ from cluster.model.networks.ipv6 import named_by
 from cluster.model.services.endpoint import NetworkAttachment
 from cluster.model.services.service import NetworkAttachmentConfig, TaskSpec
 from cluster.model.spec_struct import kept
+from cluster.model.tasks.explanations import explain
 from cluster.model.tasks.task import ContainerStatus, Task, TaskStatus
 from cluster.model.tasks.task_state import TaskState
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import Extensions, label_text, port_settings_of
+from stack.engine_api.redaction import redacted
 from stack.engine_api.well_known import EXTENSION_LABEL
 
 ATTACHMENT_RUNTIME: Final = "attachment"
@@ -113,10 +115,19 @@ def attachment_desired_state(place: Attachment) -> TaskState:
     return TaskState.READY if is_stopped else TaskState.RUNNING
 
 
+def explanation_json(status: TaskStatus) -> dict[str, Any]:
+    """Return the members of a status that explain its error: to programs, and to people."""
+    cause, next_step = explain(status)
+    # The engine may quote a command or mount options.
+    return kept(Reason=status.reason, Cause=redacted(cause), NextStep=redacted(next_step))
+
+
 def _status(status: TaskStatus) -> dict[str, Any]:
     shown: dict[str, Any] = {"Timestamp": rfc3339(status.timestamp), "State": status.state.spelled}
     warnings = [*status.warnings, *map(str, status.unsafe_databases)]
     shown |= kept(Message=status.message, Err=status.error, Warnings=warnings)
+    if status.error:
+        shown |= explanation_json(status)
     shown |= kept(OpenPorts=list(status.open_ports), ClosedPorts=list(status.closed_ports))
     shown |= kept(PortWait=status.port_wait_ns)
     if status.container is not None:

@@ -18,7 +18,6 @@ from cluster.runtime.extension_point import ExtensionPoint
 from cluster.runtime.log import log
 from cluster.runtime.task_group import run_beside, wait_at_most
 from stack.engine_api.docker_phrases import NO_SPACE
-from stack.engine_api.phrases import NO_ROOM_FOR_IMAGE
 from stack.engine_api.well_known import FREE_SPACE
 
 SLACK_BYTES: Final = 16 << 20
@@ -38,7 +37,7 @@ class NoRoom(FailedPrecondition):
     """An image does not fit on this node."""
 
     def __init__(self, image: str, disk: Disk) -> None:
-        super().__init__(f"{NO_ROOM_FOR_IMAGE} {image}: {disk}; {FREE_SPACE}")
+        super().__init__(f"no room for image {image}: {disk}; {FREE_SPACE}")
         self.disk = disk
 
 

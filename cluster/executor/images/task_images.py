@@ -201,8 +201,8 @@ class Images:
             raise
         except ClusterError as error:
             advice = login_advice(str(error), is_sent=auth is not None)
-            text = f"{NO_SUCH_IMAGE}: {image} (pull failed: {error}){advice and f': {advice}'}"
-            raise NotFound(text) from error
+            text = f"{NO_SUCH_IMAGE}: {image} (pull failed: {error})"
+            raise NotFound(text, advice).because("no-image") from error
         await self._record(image)
         return image
 
@@ -233,7 +233,7 @@ class Images:
             reason = f"cannot get it from the managers: {error}"
             if _INTERRUPTED.search(str(error)):
                 raise Unavailable(f"image {image}: {reason}") from error
-            raise NotFound(f"{NO_SUCH_IMAGE}: {image} ({reason})") from error
+            raise NotFound(f"{NO_SUCH_IMAGE}: {image} ({reason})").because("no-image") from error
         return name
 
     async def _record(self, image: str) -> None:

@@ -50,7 +50,6 @@ from stack.engine_api.anonymous_volumes import (
     is_anonymous,
     keeps_anonymous,
 )
-from stack.engine_api.phrases import STILL_WRITES
 
 TIDY_PAUSE_S: Final = 1.0
 """The containers that end within this time are looked after together."""
@@ -309,7 +308,9 @@ def _task_name(container: Json) -> str:
 
 
 def _waiting_error(writer: str, volume: str) -> Unavailable:
-    return Unavailable(f"waiting: {writer or 'a task of stack run'} {STILL_WRITES} {volume}")
+    return Unavailable(
+        f"waiting: {writer or 'a task of stack run'} still writes to volume {volume}"
+    )
 
 
 def _wrapping_os_errors(task: Task) -> contextlib.AbstractContextManager[None]:

@@ -518,7 +518,7 @@ def _why_not_scheduled(
     for task in (one for one in of_slots.values() if one.node_id != node.id):
         pipeline = Pipeline(requirements_of_replacement(task, state))
         if not pipeline.accepts(load):
-            return f"service {task.service_name} would find {pipeline.explain([load])}"
+            return f"service {task.service_name} would find {pipeline.explain([load]).text}"
         load.hold(task)
         load.count(task.service_id)
     return ""

@@ -1,11 +1,14 @@
 """A task's container as the executor observes it for the agent."""
 
-from typing import Literal, NamedTuple
+from typing import Literal, NamedTuple, Self
+
+from msgspec.structs import replace
 
 from cluster.model.ids import TaskId
 from cluster.model.services.endpoint import PortConfig
 from cluster.model.spec_struct import Labels, ObjectStruct
 from stack.engine_api.rollout_rules import COMPLETED_FOR_GOOD, STOPPED_FROM_OUTSIDE
+from stack.engine_api.task_reasons import TaskReason
 from stack.engine_api.well_known import MAY_COMPLETE_LABEL
 
 Phase = Literal["created", "running", "ended", "removed"]
@@ -28,10 +31,15 @@ class ObservedContainer(ObjectStruct, frozen=True, kw_only=True, gc=False):
     pid: int = 0  # of its first process, 0 unless it runs
     exit_code: int | None = None
     cause: str = ""  # why it ended, beyond the exit code
+    reason: TaskReason = "exited"  # of its task, if the exit code is not 0
     is_stopped: bool = False  # it has ended after a signal through the engine, or unwatched
     ports: tuple[PortConfig, ...] = ()  # the published ports of the node
     stop_signal: str = ""  # empty: the engine's default, SIGTERM
     hostname: str = ""  # inside the container
+
+    def out_of_memory(self) -> Self:
+        """Return the container as one that the kernel has killed for lack of memory."""
+        return replace(self, cause="out of memory", reason="out-of-memory")
 
 
 def completion_message(container: ObservedContainer, service_labels: Labels) -> str:

@@ -3,7 +3,7 @@
 A task is never restarted: the orchestrator replaces it. `task_state` has the transitions.
 """
 
-from typing import Final
+from typing import Final, NamedTuple, Self
 
 import msgspec
 from msgspec.structs import replace
@@ -18,6 +18,7 @@ from cluster.model.services.service import ModeName, ServiceMode, ServiceSpec, T
 from cluster.model.spec_struct import Labels, ObjectStruct
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
+from stack.engine_api.task_reasons import TaskReason
 
 _ID_CHARACTERS_IN_NAME: Final = 12  # of a one-off task; as many as lists show of an ID
 
@@ -51,6 +52,7 @@ class FailedCheck(ObjectStruct, frozen=True, kw_only=True, gc=False):
     lead_ns: int = 0  # from the start of the first failed check until this report
     has_data: bool = False  # the container writes to storage that outlives it
     is_slow: bool = False  # the check has run out of time
+    is_broken: bool = False  # the check cannot run at all, so waiting for it does not help
 
 
 class Checks(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -61,13 +63,30 @@ class Checks(ObjectStruct, frozen=True, kw_only=True, gc=False):
     may_recover: bool = False  # the leader decides whether it is replaced when it turns unhealthy
 
 
+class TaskError(NamedTuple):
+    """Why a task does not work; `TaskStatus` stores the members, and `explanations` words them."""
+
+    reason: TaskReason = ""
+    text: str = ""  # in Docker's words, where Docker has this error
+    detail: str = ""  # the cause without those words, if the explanation is not the text itself
+    remedy: str = ""  # replaces the usual advice for the reason
+    failover_after_s: int = 0  # the remedy is applied automatically once a node is down so long
+
+
+NO_ERROR: Final = TaskError()
+
+
 class TaskStatus(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The last observed status of a task; `task_state.TRANSITIONS` names the writers."""
 
     state: TaskState = TaskState.NEW
     timestamp: Timestamp = Timestamp(0)
     message: str = ""
-    error: str = ""
+    error: str = ""  # only to be shown; this and the next four are a `TaskError`
+    reason: TaskReason = ""
+    detail: str = ""
+    remedy: str = ""
+    failover_after_s: int = 0
     container: ContainerStatus | None = None
     ports: tuple[PortConfig, ...] = ()  # host-mode ports as bound by the engine
     is_unhealthy: bool = False  # its health check failed; it is being stopped
@@ -83,6 +102,17 @@ class TaskStatus(ObjectStruct, frozen=True, kw_only=True, gc=False):
     closed_ports: tuple[int, ...] = ()  # those that do not; `error` says why
     runs_init_scripts: bool = False  # as a new database does that has no health check
     port_wait_ns: int = 0  # how long it had waited only for its ports, if it has ended meanwhile
+
+    def with_error(self, error: TaskError) -> Self:
+        """Return the status with another error, or with `NO_ERROR`."""
+        return replace(
+            self,
+            error=error.text,
+            reason=error.reason,
+            detail=error.detail,
+            remedy=error.remedy,
+            failover_after_s=error.failover_after_s,
+        )
 
     @property
     def awaits_ports(self) -> bool:

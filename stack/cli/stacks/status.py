@@ -19,7 +19,8 @@ from stack.deploy.waiting.progress import Progress
 from stack.deploy.waiting.way_back import way_back
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
-from stack.engine_api.task_errors import as_sentence, explain, is_with_offer
+from stack.engine_api.task_errors import explain, is_with_offer
+from stack.engine_api.wording import as_sentence
 from stack.errors import EngineError, StackError
 from stack.features.proxy.certificates import certificate_problem, expiry_of
 from stack.features.proxy.outages import outage_of

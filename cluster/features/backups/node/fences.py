@@ -36,7 +36,6 @@ from cluster.model.volumes.volume_recovery import LEASE_VOLUMES, Lease
 from cluster.runtime.log import log
 from cluster.runtime.task_group import run_beside
 from stack.engine_api.backup_policy import defaults_in
-from stack.engine_api.phrases import FENCED
 
 LOOK_S: Final = 1.0
 RENEW_S: Final = 2.0
@@ -129,7 +128,7 @@ class VolumeFences:
         if not (self._directory / f"{task.id}~killed").exists():
             return ""
         limit_s = _limit_s(task)
-        return f"its node has stopped it after {limit_s}s{FENCED}"
+        return f"its node has stopped it after {limit_s}s without a manager (failover_after)"
 
     def end(self, task_id: TaskId) -> None:
         """End the lease, and so the guard, of a container that has ended."""

@@ -23,7 +23,7 @@ from cluster.model.services.cron import exact_time
 from cluster.model.units import Timestamp
 from cluster.model.volumes.offsite import OffsiteSnapshot
 from cluster.store.state import ClusterState
-from stack.engine_api.task_errors import as_sentence
+from stack.engine_api.wording import as_sentence
 
 
 class NamedVolumes(NamedTuple):

@@ -21,7 +21,6 @@ from cluster.features.backups.rules.lost_sources import (
     node_with_data,
 )
 from cluster.features.backups.rules.lost_volumes import (
-    TimedText,
     age_of,
     fails_over_after_s,
     lost_with,
@@ -30,7 +29,7 @@ from cluster.features.backups.rules.lost_volumes import (
 from cluster.features.backups.rules.obstacles import owner_name, shown_name
 from cluster.features.backups.rules.partial_runs import about_newer
 from cluster.locality.homes import home_node, homes_of
-from cluster.locality.place import DAY_NS
+from cluster.locality.place import DAY_NS, Offer
 from cluster.locality.places import suits
 from cluster.locality.storage import Storage, storage_map
 from cluster.model.messages.diagnosis import LOST_DATA, Finding, finding
@@ -39,19 +38,16 @@ from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
 from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState
-from stack.engine_api.phrases import FAILS_OVER_AFTER, RESTORE_COMMAND
-from stack.engine_api.task_errors import as_sentence
+from stack.engine_api.wording import as_sentence
 
 
-def offer_for(state: ClusterState, service: Service, now: Timestamp) -> TimedText | None:
+def offer_for(state: ClusterState, service: Service, now: Timestamp) -> Offer | None:
     """Return the offer for the owner of a service; None if it could only say to begin empty."""
     losses = losses_of(state, services_with(state, service))
     has_backups = any(groups.backups_of(state, storage.name) for storage in losses.missing)
     if not (losses.sources or losses.beside_live or losses.of_members or has_backups):
         return None
-    moments = (source.taken_at for source in (*losses.sources, *losses.beside_live))
-    until = min((age_of(at, now).until for at in moments), default=Timestamp(now + DAY_NS))
-    return TimedText(_text_of(state, losses, now), until)
+    return _offer_of(state, losses, now)
 
 
 def offer_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
@@ -68,7 +64,7 @@ def offer_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
                 nodes.setdefault(owner_name(service), set()).add(home.node_name)
     for owner, service in waiting.items():
         offer = offer_for(state, service, now)
-        if offer is not None and RESTORE_COMMAND.is_in(offer.text):
+        if offer is not None and offer.can_restore:
             text = f"{owner} waits for lost data: it was on {', '.join(sorted(nodes[owner]))}"
             yield finding("error", "services", None, text, offer.text, f"{LOST_DATA}{owner}")
 
@@ -81,7 +77,7 @@ def about_rest(state: ClusterState, restored: Collection[str], now: Timestamp) -
     sentences = []
     for owner, service in owners.items():
         losses = losses_of(state, services_with(state, service), restored)
-        if text := _text_of(state, losses, now):
+        if text := _offer_of(state, losses, now).text:
             sentences.append(f"More data of {owner} is lost. {as_sentence(text)}")
     return sentences
 
@@ -98,7 +94,7 @@ def about_passed_over(state: ClusterState, sources: Sequence[Source]) -> list[st
 def restore_command(sources: Sequence[Source]) -> str:
     """Return the command that restores the volumes of some sources."""
     names = sorted({name for source in sources for name in source.names})
-    return f"{RESTORE_COMMAND}{' '.join(names)}".removeprefix("`")
+    return f"stack backup restore {' '.join(names)}"
 
 
 def services_with(state: ClusterState, service: Service) -> Sequence[Service]:
@@ -107,21 +103,23 @@ def services_with(state: ClusterState, service: Service) -> Sequence[Service]:
     return list(state.services.find("stack", stack)) if stack else [service]
 
 
-def _text_of(state: ClusterState, losses: Losses, now: Timestamp) -> str:
+def _offer_of(state: ClusterState, losses: Losses, now: Timestamp) -> Offer:
     """Join the clauses of an offer. The first has the command, and is all that an alert quotes."""
+    moments = [source.taken_at for source in (*losses.sources, *losses.beside_live)]
+    until = min((age_of(at, now).until for at in moments), default=Timestamp(now + DAY_NS))
     rest = about_passed_over(state, losses.sources)
     rest += _about_constraints(state, losses.sources)
     rest += (_about_beside_live(state, source, now) for source in losses.beside_live)
     rest += (_about_member(name) for name in losses.of_members)
     rest += (_about_missing(state, storage) for storage in losses.missing)
     if not losses.sources:
-        return "; ".join(rest)
+        return Offer("; ".join(rest), until, can_restore=bool(losses.beside_live))
     command = _about_command(state, losses.sources, now)
     limits_s, troubles = _failovers(state, losses.sources)
     if len(limits_s) == len(losses.sources) and not rest:
-        return f"{command}{FAILS_OVER_AFTER}{max(limits_s.values())}s"
+        return Offer(command, until, can_restore=True, failover_after_s=max(limits_s.values()))
     automatic = (f"{name} fails over after {limit_s}s" for name, limit_s in limits_s.items())
-    return "; ".join((command, *rest, *automatic, *troubles))
+    return Offer("; ".join((command, *rest, *automatic, *troubles)), until, can_restore=True)
 
 
 def _about_command(state: ClusterState, sources: Sequence[Source], now: Timestamp) -> str:
@@ -166,7 +164,7 @@ def _about_beside_live(state: ClusterState, source: Source, now: Timestamp) -> s
     return (
         f"the newest backup of {', '.join(lost)} is {age_of(source.taken_at, now).text} old, and"
         f" also takes back {', '.join(live)}, which is not lost:"
-        f" {RESTORE_COMMAND}{' '.join(lost)}` restores them together"
+        f" `stack backup restore {' '.join(lost)}` restores them together"
     )
 
 

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.agent.first_start import with_advice
-from cluster.executor.observed_container import failed_check, without_secrets
+from cluster.executor.observed_container import check_failure, failed_check, without_secrets
 from cluster.model.services.container import HealthCheck
 from cluster.model.tasks.task import FailedCheck
 from cluster.model.tasks.task_state import TaskState
@@ -29,8 +29,11 @@ from tools.support.builders import make_service, make_task
 )
 def test_more_time_is_advised_only_for_a_check_that_can_run(code, output, may_be_slow) -> None:
     task = make_task("t1", make_service("web"), state=TaskState.STARTING)
-    printed = failed_check({"State": {"Health": {"Log": [{"ExitCode": code, "Output": output}]}}})
-    error = with_advice(printed, task, task.status)
+    at = "2027-01-09T10:00:00Z"
+    check = {"ExitCode": code, "Output": output, "Start": at, "End": at}
+    inspected = {"State": {"Health": {"Log": [check]}}}
+    is_broken = check_failure(inspected).is_broken
+    error = with_advice(failed_check(inspected), task, task.status, is_broken=is_broken)
     assert output in error
     assert ("start_period" in error) == may_be_slow
 
@@ -63,11 +66,15 @@ def test_a_check_of_an_unfit_address_is_told_so(command: str, output: str, begin
     spec = replace(task.spec, container_spec=replace(task.spec.container, health_check=check))
     labels = {EXTENSION_LABEL: json.dumps({"http": [{"name": "shop.example", "port": 80}]})}
     task = replace(task, spec=spec, service_labels=labels)
-    assert with_advice(output, task, task.status).startswith(f"{output} ({beginning}")
+    assert with_advice(output, task, task.status, is_broken=False).startswith(
+        f"{output} ({beginning}"
+    )
 
 
 def test_a_container_that_is_left_running_is_not_advised_a_release_that_interrupts_it() -> None:
     task = make_task("t1", make_service("db"), state=TaskState.STARTING)
-    error = with_advice("no response", task, replace(task.status, failed_check=FailedCheck()))
+    error = with_advice(
+        "no response", task, replace(task.status, failed_check=FailedCheck()), is_broken=False
+    )
     assert "wait" in error
     assert "start_period" not in error

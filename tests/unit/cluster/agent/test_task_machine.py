@@ -14,6 +14,9 @@ from cluster.agent.task_machine import (
     report_of_success,
     reports_before,
 )
+from cluster.errors import ClusterError, NotFound
+from cluster.model.tasks.observed_container import ObservedContainer
+from cluster.model.tasks.task import NO_ERROR, TaskError
 from cluster.model.tasks.task_state import TaskState
 from tests.support.fake_executor import FakeContainer
 
@@ -86,18 +89,28 @@ def test_messages_follow_the_states() -> None:
     ]
     assert [o.state for o in reports_before(Step.PREPARE, S.PREPARING)] == []
     assert [o.message for o in reports_before(Step.START, S.READY)] == ["starting"]
-    assert report_of_success(Step.PREPARE, CREATED) == (S.READY, "prepared", "")
-    assert report_of_success(Step.REPORT_RUNNING, RUNNING) == (S.RUNNING, "started", "")
-    assert report_of_success(Step.REPORT_SHUTDOWN, None) == (S.SHUTDOWN, "shutdown", "")
+    assert report_of_success(Step.PREPARE, CREATED) == (S.READY, "prepared", NO_ERROR)
+    assert report_of_success(Step.REPORT_RUNNING, RUNNING) == (S.RUNNING, "started", NO_ERROR)
+    assert report_of_success(Step.REPORT_SHUTDOWN, None) == (S.SHUTDOWN, "shutdown", NO_ERROR)
     assert report_of_success(Step.STOP, ENDED) is None
 
 
 def test_exit_0_completes_and_anything_else_fails() -> None:
-    assert report_of_exit(ENDED) == (S.COMPLETE, "finished", "")
-    assert report_of_exit(REMOVED) == (S.FAILED, None, "task: non-zero exit (137)")
-    killed = FakeContainer("c", "ended", exit_code=137, cause="out of memory")
-    assert report_of_exit(killed).error == "task: non-zero exit (137): out of memory"
-    assert report_of_exit(None) == (S.FAILED, None, "task: the container is gone")
+    assert report_of_exit(ENDED) == (S.COMPLETE, "finished", NO_ERROR)
+    assert report_of_exit(REMOVED) == (
+        S.FAILED,
+        None,
+        TaskError("exited", "task: non-zero exit (137)"),
+    )
+    killed = ObservedContainer(container_id="c", phase="ended", exit_code=137).out_of_memory()
+    assert report_of_exit(killed).error == TaskError(
+        "out-of-memory", "task: non-zero exit (137): out of memory"
+    )
+    assert report_of_exit(None) == (
+        S.FAILED,
+        None,
+        TaskError("container-gone", "task: the container is gone"),
+    )
 
 
 def test_an_unhealthy_container_fails_the_task_with_its_exit_code() -> None:
@@ -105,24 +118,30 @@ def test_an_unhealthy_container_fails_the_task_with_its_exit_code() -> None:
     assert report_of_success(Step.STOP_UNHEALTHY, stopped) == (
         S.FAILED,
         None,
-        "task: non-zero exit (143): dockerexec: unhealthy container",
+        TaskError(
+            "stopped-unhealthy", "task: non-zero exit (143): dockerexec: unhealthy container"
+        ),
     )
 
 
 def test_a_failure_before_the_start_rejects_and_one_at_the_start_fails() -> None:
-    assert report_of_failure(Step.PREPARE, "No such image: x:1") == (
+    assert report_of_failure(Step.PREPARE, NotFound("No such image: x:1").because("no-image")) == (
         S.REJECTED,
         None,
-        "No such image: x:1",
+        TaskError("no-image", "No such image: x:1"),
     )
-    assert report_of_failure(Step.START, "no such file") == (
+    assert report_of_failure(Step.START, ClusterError("no such file")) == (
         S.FAILED,
         None,
-        "starting container failed: no such file",
+        TaskError("not-started", "starting container failed: no such file"),
     )
-    assert report_of_failure(Step.REMOVE, "busy") is None
+    assert report_of_failure(Step.REMOVE, ClusterError("busy")) is None
 
 
 def test_an_unhealthy_container_that_ends_cleanly_has_no_non_zero_exit() -> None:
     report = report_of_success(Step.STOP_UNHEALTHY, FakeContainer("c", "ended", exit_code=0))
-    assert report == (S.FAILED, None, "task: stopped: dockerexec: unhealthy container")
+    assert report == (
+        S.FAILED,
+        None,
+        TaskError("stopped-unhealthy", "task: stopped: dockerexec: unhealthy container"),
+    )

@@ -12,7 +12,7 @@ from cluster.model.tasks.task_state import TaskState
 from tools.support.builders import make_node, make_service, make_state, make_task
 
 TASK = make_task("task", make_service("web"), node="a")
-SLOW = with_failed_check(TASK, TASK.status, FailedCheck(), "Health check exceeded timeout (5s)")
+SLOW = with_failed_check(TASK, TASK.status, FailedCheck(is_slow=True), "")
 STARTING = TaskStatus(state=TaskState.STARTING, awaits_health=True)
 STUCK = replace(STARTING, error="not healthy yet: 500")
 TASKS = {

@@ -151,7 +151,7 @@ def test_the_explanation_has_the_most_frequent_reason_first() -> None:
         busy(port, labels={"zone": "x"}),
         busy(make_task("t", make_service("web")), labels={"zone": "x"}),
     ]
-    assert Pipeline(requirements_of(pending(service), ClusterState())).explain(loads) == (
+    assert Pipeline(requirements_of(pending(service), ClusterState())).explain(loads).text == (
         "no suitable node (scheduling constraints not satisfied on 3 nodes; "
         "2 nodes not available for new tasks; insufficient resources on 1 node; "
         "host-mode port already in use on 1 node; max replicas per node limit exceed)"
@@ -161,11 +161,11 @@ def test_the_explanation_has_the_most_frequent_reason_first() -> None:
 def test_each_filter_names_its_reason() -> None:
     arm = make_service("web", platforms=[Platform(architecture="arm64")])
     pipeline = Pipeline(requirements_of(pending(arm), ClusterState()))
-    assert pipeline.explain([busy()]) == "no suitable node (unsupported platform on 1 node)"
-    assert pipeline.explain([busy(state="down")]) == (
+    assert pipeline.explain([busy()]).text == "no suitable node (unsupported platform on 1 node)"
+    assert pipeline.explain([busy(state="down")]).text == (
         "no suitable node (1 node not available for new tasks)"
     )
-    assert pipeline.explain([]) == "no suitable node"
+    assert pipeline.explain([]).text == "no suitable node"
 
 
 def test_a_node_without_a_description_has_no_platform() -> None:
@@ -235,7 +235,7 @@ def test_drivers_of_volumes_and_networks_must_be_installed(
     pipeline = wanting(**template)
     assert pipeline.accepts(load) is fits
     if not fits:
-        assert pipeline.explain([load]) == "no suitable node (missing plugin on 1 node)"
+        assert pipeline.explain([load]).text == "no suitable node (missing plugin on 1 node)"
 
 
 def test_a_task_in_a_network_needs_a_node_that_can_join_it() -> None:
@@ -245,5 +245,7 @@ def test_a_task_in_a_network_needs_a_node_that_can_join_it() -> None:
     without = with_plugins(("Network", "overlay"))
     assert pipeline.accepts(with_plugins(("Network", "stackyard")))
     assert not pipeline.accepts(without)
-    assert pipeline.explain([without]) == "no suitable node (stack-netd does not run on 1 node)"
+    assert (
+        pipeline.explain([without]).text == "no suitable node (stack-netd does not run on 1 node)"
+    )
     assert Pipeline(requirements_of(task, make_state())).accepts(without)
