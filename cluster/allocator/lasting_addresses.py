@@ -1,12 +1,12 @@
 """Keeps the address of a replica for its next tasks, as a container has it under Compose.
 
-This applies to the services of compose files whose tasks stop first, in their own networks. An
+This applies to the services of compose files that do not ask for start-first, in their networks. An
 ingress address stays with its task, so that ports drain as they do for all others. `allocate`
 stores the addresses with the service, where they outlast ``stack stop`` and the task history.
 
 The name of a single replica leads to its address, which is then *named*. Clients such as nginx
 remember it, so the service keeps it even when no replica has it any more, and nodes treat it as a
-second virtual address.
+second virtual address. A replica that starts first by default alternates between such addresses.
 
 A replica gets a new address if its node is down while the host responds, and it has no data. The
 old task probably still serves, and needs its own address until the new one does.
@@ -23,6 +23,7 @@ from cluster.allocator.address_allocator import AddressAllocator
 from cluster.allocator.service_networks import fixed_addresses, has_vip, named_networks
 from cluster.locality.silent_tasks import serves_beside_successor
 from cluster.locality.task_places import TaskPlaces
+from cluster.locality.update_order import starts_first_by_default
 from cluster.model.ids import NodeId, ServiceId
 from cluster.model.networks.network import Network
 from cluster.model.services.endpoint import LastingAddress
@@ -82,10 +83,14 @@ class Inheritance:
         self._state = state
         self._placed: dict[tuple[str, str], LastingAddress] = {}  # by network and place
         self._spare: list[LastingAddress] = []
+        self._former: list[LastingAddress] = []
         service = state.service(service_id)
         if service is None or not keeps_addresses(state, service):
             return
         stored = service.endpoint.lasting_addresses
+        self._starts_first = starts_first_by_default(state, service)
+        if self._starts_first:  # new addresses would push out those that clients remember
+            self._former = [one for one in stored if not one.place]
         self._placed = {(one.network_id, one.place): one for one in stored if one.place}
         if stored and not service.spec.is_global:  # slots are numbered anew after a stop
             places = {str(task.place) for task in _tasks_of_replicas(state, service)}
@@ -94,7 +99,7 @@ class Inheritance:
     def take(self, task: Task, network: Network, addresses: AddressAllocator) -> str:
         """Allocate the address of the task's replica; return "" if it needs a new one."""
         own = self._placed.get((network.id, str(task.place)))
-        for lasting in [own] if own else self._spare:
+        for lasting in ([own] if own else self._spare) + self._former:
             holders = self._state.tasks.find("network", lasting.key)
             is_free = lasting.network_id == network.id and all(
                 self._leaves_before(holder, task) for holder in holders
@@ -107,7 +112,7 @@ class Inheritance:
         """Whether the orchestrator lets a task run only once a holder has ended or is given up."""
         if serves_beside_successor(self._state, holder):
             return False
-        if holder.place == task.place:
+        if holder.place == task.place and not self._starts_first:
             return not holder.is_wanted or task.desired_state is TaskState.READY
         node = self._state.node(holder.node_id)
         return not holder.is_wanted and (node is None or node.status.state == "down")

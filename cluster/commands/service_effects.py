@@ -18,11 +18,13 @@ from cluster.commands.guard.mounted_data import (
 from cluster.commands.reconcilers import Reconcilers
 from cluster.locality.storage import Storage, elsewhere_in, mounted_by
 from cluster.locality.task_places import TaskPlaces
+from cluster.locality.update_order import starts_first_by_default
 from cluster.model.ids import NodeId
 from cluster.model.messages.diagnosis import Severity
 from cluster.model.services.service import Service
 from cluster.model.tasks.task import Task
 from cluster.model.tasks.task_state import TaskState
+from cluster.orchestrator.constraint_enforcer import has_room_to_run
 from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.orchestrator.update_failures import policy_in_force
 from cluster.store.state import ClusterState
@@ -148,6 +150,9 @@ class _Comparison:
         if tasks > 1:
             return _Fact("updated", f"New tasks replace {tasks} present ones.")
         starts_first = policy_in_force(service).order == "start-first"
+        if not starts_first and starts_first_by_default(self._after, service):
+            active = (task for task in self._after.tasks_of_service(service.id) if task.is_active)
+            starts_first = all(has_room_to_run(self._after, task) for task in active)
         if starts_first and not self._places.volumes.has_one_writer(service):
             return _Fact("updated", "A new task starts before the present one stops.")
         return _Fact("restarts", "It is down until its new task has started.")

@@ -37,7 +37,7 @@ from cluster.rules.problem import refuse
 from cluster.rules.services import named_before, service_problems, subnet_problems
 from cluster.store.encryption import refuse_tunnel_ports
 from cluster.store.state import ClusterState
-from stack.engine_api.extensions import label_text
+from stack.engine_api.extensions import label_text, routes_of
 from stack.engine_api.well_known import EXTENSION_LABEL, PREDEFINED_NETWORKS
 
 
@@ -150,8 +150,8 @@ def with_defaults(spec: ServiceSpec) -> ServiceSpec:
         mode=mode,
         task_template=template,
         endpoint_spec=spec.endpoint_spec and _with_endpoint_defaults(spec.endpoint_spec),
-        update_config=spec.update_config and _with_update_defaults(spec.update_config),
-        rollback_config=spec.rollback_config and _with_update_defaults(spec.rollback_config),
+        update_config=_with_update_defaults(spec.update_config, spec),
+        rollback_config=_with_update_defaults(spec.rollback_config, spec),
     )
 
 
@@ -164,12 +164,11 @@ def _with_endpoint_defaults(endpoint: EndpointSpec) -> EndpointSpec:
     return replace(endpoint, mode=endpoint.mode or "vip", ports=tuple(ports))
 
 
-def _with_update_defaults(config: UpdateConfig) -> UpdateConfig:
-    return replace(
-        config,
-        failure_action=config.failure_action or "pause",
-        order=config.order or "stop-first",
-    )
+def _with_update_defaults(config: UpdateConfig | None, spec: ServiceSpec) -> UpdateConfig | None:
+    """Fill in a policy. With a domain the order stays open, for `cluster.locality.update_order`."""
+    if config is not None and not routes_of(spec.labels):
+        config = replace(config, order=config.order or "stop-first")
+    return config and replace(config, failure_action=config.failure_action or "pause")
 
 
 # The cluster's state

@@ -30,7 +30,7 @@ from cluster.model.tasks.task import Task
 from cluster.model.tasks.task_state import TaskState, Writer, may_move
 from cluster.model.units import Timestamp
 from cluster.store.change import NOTHING, Change, ChangePlan, Deleted
-from cluster.store.state import ClusterState, wanted_key
+from cluster.store.state import ClusterState, carried_key, wanted_key
 from stack.engine_api.rollout_rules import REJECTED_BY_ENFORCER
 
 NO_LONGER_FITS = "assigned node no longer meets constraints"
@@ -74,6 +74,19 @@ class ConstraintEnforcer:
             if task.id not in rejected and places.is_misplaced(task):
                 rejected[task.id] = _rejected(task, now, NOT_WITH_ITS_DATA)
         return ChangePlan(update=tuple(rejected.values()))
+
+
+def has_room_to_run(state: ClusterState, task: Task) -> bool:
+    """Whether a task has a node, and fits beside all other unfinished tasks there."""
+    node = state.node(task.node_id)
+    if node is None:
+        return False
+    others = [one for one in state.tasks.find("load", carried_key(node.id)) if one.id != task.id]
+    max_replicas = (task.spec.placement or Placement()).max_replicas
+    if 0 < max_replicas <= sum(one.service_id == task.service_id for one in others):
+        return False
+    running = [replace(one, desired_state=TaskState.RUNNING) for one in (*others, task)]
+    return running[-1] not in _beyond_resources(running, node)
 
 
 def _with_group(state: ClusterState, service: Service) -> set[ServiceId]:

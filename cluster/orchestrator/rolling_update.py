@@ -134,7 +134,7 @@ class RollingUpdate:
         in_flight = [slot for slot in (*slots, *starting) if self._is_in_flight(slot, failed_at)]
         due = self._due_slots(waiting, in_flight, allowed)
         if len(due) == len(waiting) and self._is_on_trial(slots):
-            will_be_spared = self._takes_turns(slots) and self._reconciler.is_start_first(due[-1])
+            will_be_spared = self._spares_last(slots) and self._reconciler.is_start_first(due[-1])
             if not will_be_spared:
                 due.pop()
         for slot in due:
@@ -164,15 +164,14 @@ class RollingUpdate:
 
     def _spared_slot(self, slots: Sequence[Slot]) -> Slot | None:
         """Return the last slot with an old task, if that must outlast the start of a new one."""
-        is_updating = update_failures.is_in_progress(self._status)
-        if not (is_updating and self._config.order == "start-first" and self._takes_turns(slots)):
+        if not (update_failures.is_in_progress(self._status) and self._spares_last(slots)):
             return None
         last = next(filter(self._reconciler.serves_outdated, reversed(slots)), None)
         return last if last is not None and self._is_on_trial(slots) else None
 
-    def _takes_turns(self, slots: Sequence[Slot]) -> bool:
-        """Whether `parallelism` is too small to replace all slots at once."""
-        return 0 < self._config.parallelism < len(slots)
+    def _spares_last(self, slots: Sequence[Slot]) -> bool:
+        """Whether the spec asks for start-first, and does not replace all slots at once."""
+        return self._config.order == "start-first" and 0 < self._config.parallelism < len(slots)
 
     def _is_on_trial(self, slots: Sequence[Slot]) -> bool:
         """Whether new tasks run, but none long enough to stop the last old task.

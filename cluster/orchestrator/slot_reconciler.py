@@ -13,7 +13,8 @@ loss of a node, a drain or an update:
                                   task down
 
 A task with a volume or a writable path of its own is always replaced stop-first, unless the volume
-is shared.
+is shared. Where start-first is only the default (`cluster.locality.update_order`), the replacement
+is prepared as for stop-first, and then runs beside the old task if its node has room for that.
 
 So an image that cannot be pulled never costs a running task. A task on a drained node is shut down
 even if its replacement failed or finds no node, as the node is to be emptied, in the order of
@@ -31,6 +32,7 @@ from msgspec.structs import replace
 
 from cluster.locality.anonymous import has_written
 from cluster.locality.task_places import TaskPlaces
+from cluster.locality.update_order import starts_first_by_default
 from cluster.model.ids import NewId, NodeId, TaskId
 from cluster.model.meta import Meta
 from cluster.model.services.service import Service
@@ -39,6 +41,7 @@ from cluster.model.tasks.task import Task, TaskStatus
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.orchestrator import drain_order, restart_policy, waiting_parts
+from cluster.orchestrator.constraint_enforcer import has_room_to_run
 from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.orchestrator.pre_start import is_first_task, steps_of_next_task
 from cluster.orchestrator.slots import Slot, SlotKey
@@ -156,8 +159,10 @@ class SlotReconciler:
         return self.is_all_outdated(slot) and self._has_outdated_running(slot)
 
     def is_start_first(self, slot: Slot) -> bool:
-        """Whether the service asks for that order, and a slot's storage and addresses allow it."""
-        if not self._asks_start_first or any(has_written(self.state, one) for one in slot.active):
+        """Whether the service has that order, and a slot's storage and addresses allow it."""
+        if not (self._asks_start_first or self._may_start_first(slot)):
+            return False
+        if any(has_written(self.state, one) for one in slot.active):
             return False
         if any(map(self._awaits_address, slot.active)):  # the order has changed during an update
             return False
@@ -221,6 +226,14 @@ class SlotReconciler:
             and wanted[0].status.state is TaskState.RUNNING
             and not self.is_lost(wanted[0])
             and not self.is_stale(wanted[0])
+        )
+
+    def _may_start_first(self, slot: Slot) -> bool:
+        """Whether start-first is the default, and a replacement that waits is prepared and fits."""
+        return starts_first_by_default(self.state, self.service) and all(
+            task.status.state >= TaskState.READY and has_room_to_run(self.state, task)
+            for task in slot.active
+            if task.desired_state is TaskState.READY
         )
 
     def _awaits_address(self, task: Task) -> bool:
@@ -309,7 +322,8 @@ class SlotReconciler:
     def _create(self, slot: Slot, decision: restart_policy.RestartDecision) -> None:
         waits = decision.start_after > self.now
         is_due = not waits and not self.only_prepares
-        may_run = is_due and (self.is_start_first(slot) or self.have_ended(slot))
+        starts_at_once = self._asks_start_first and self.is_start_first(slot)
+        may_run = is_due and (starts_at_once or self.have_ended(slot))
         task = new_task(
             self.service,
             slot.key,

@@ -192,7 +192,7 @@ def _effect_on(now: Snapshot, service: Service, node: Node, moving: Sequence[str
     # With one other node, the reboot of that node gathers all replicas here.
     may_gather = len(places) == 1 and replicas.keys() <= {node["ID"], places[0]["ID"]}
     if (is_all_here or may_gather) and not _starts_first(service):
-        return "may be interrupted whenever it moves, as its update order is not start-first"
+        return "may be interrupted whenever it moves, unless it is updated start-first"
     return ""
 
 

@@ -4,17 +4,18 @@ from collections.abc import Iterable
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from cluster.api.convert.networks import virtual_ip_json
 from cluster.api.convert.objects import common_members, rfc3339
 from cluster.commands.limited_ports import as_shown, as_written
+from cluster.locality.update_order import starts_first_by_default
 from cluster.model.ids import NodeId
 from cluster.model.services.service import (
     DEFAULT_MONITOR_NS,
     DEFAULT_RESTART_DELAY_NS,
     DEFAULT_STOP_GRACE_PERIOD_NS,
     EXTENSIONS_MEMBER,
-    ONE_AT_A_TIME,
     Service,
     ServiceSpec,
     TaskSpec,
@@ -43,7 +44,10 @@ def service_json(
     shown = common_members(service.id, service.meta)
     for name, spec in (("Spec", service.spec), ("PreviousSpec", service.previous_spec)):
         if spec is not None:
-            shown[name] = service_spec_json(as_shown(state, spec), insert_defaults=insert_defaults)
+            shown[name] = service_spec_json(as_shown(state, spec))
+            if insert_defaults:
+                starts_first = starts_first_by_default(state, replace(service, spec=spec))
+                _insert_defaults(shown[name], "start-first" if starts_first else "stop-first")
             if with_swap:
                 show_swap(shown[name]["TaskTemplate"], spec.task_template)
     shown["Endpoint"] = _endpoint(service, state)
@@ -151,13 +155,11 @@ def _last_tasks(tasks: Iterable[Task]) -> Iterable[Task]:
     return {task.place: task for task in by_age}.values()
 
 
-def service_spec_json(spec: ServiceSpec, *, insert_defaults: bool = False) -> dict[str, Any]:
+def service_spec_json(spec: ServiceSpec) -> dict[str, Any]:
     """Return a service's spec as the API shows it."""
     shown: dict[str, Any] = msgspec.to_builtins(as_written(spec))
     shown["TaskTemplate"].pop(EXTENSIONS_MEMBER, None)  # shown as a label
     _show_privileges(shown["TaskTemplate"])
-    if insert_defaults:
-        _insert_defaults(shown)
     for name in ("UpdateConfig", "RollbackConfig"):
         if name not in shown:
             continue
@@ -219,7 +221,7 @@ def _endpoint(service: Service, state: ClusterState) -> dict[str, Any]:
     return shown | kept(VirtualIPs=addresses)
 
 
-def _insert_defaults(spec: dict[str, Any]) -> None:
+def _insert_defaults(spec: dict[str, Any], order: str) -> None:
     template = spec["TaskTemplate"]
     if (container := template.get("ContainerSpec")) is not None:
         container.setdefault("StopGracePeriod", DEFAULT_STOP_GRACE_PERIOD_NS)
@@ -231,7 +233,7 @@ def _insert_defaults(spec: dict[str, Any]) -> None:
     policy.setdefault("Delay", DEFAULT_RESTART_DELAY_NS)
     policy.setdefault("MaxAttempts", 0)
     for name in ("UpdateConfig", "RollbackConfig"):
-        config = spec.setdefault(name, msgspec.to_builtins(ONE_AT_A_TIME))
+        config = spec.setdefault(name, {"Parallelism": 1, "MaxFailureRatio": 0})
         config.setdefault("FailureAction", "pause")
         config.setdefault("Monitor", DEFAULT_MONITOR_NS)
-        config.setdefault("Order", "stop-first")
+        config.setdefault("Order", order)

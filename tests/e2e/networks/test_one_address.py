@@ -72,7 +72,21 @@ def test_a_replica_keeps_its_address_and_clients_may_remember_it(cluster):
     cluster.stack("start", "s_web")
     answers_from(remembered)
 
-    deploy(server(2, {"update_config": {"order": "start-first"}}, environment=["RELEASE=2"]))
+    # With a domain it starts first. It then alternates between two addresses.
+    domain = {"x-stack": {"http": "s.test:80"}}
+
+    def with_domain(host, release):
+        deploy(server(host, environment=[f"RELEASE={release}"], **domain))
+        [web] = cluster.wait_running("s_web", 1)
+        [address] = shell(cluster, web, "busybox hostname -i")
+        assert look_up(cluster, web, "web") == address
+        answers_from(address)
+        return address
+
+    assert with_domain(1, "a") != remembered
+    assert with_domain(1, "b") == remembered
+
+    deploy(server(2, {"update_config": {"order": "start-first"}}, **domain))
     [web] = cluster.wait_running("s_web", 1)
     [other] = shell(cluster, web, "busybox hostname -i")
     assert len({remembered, other, look_up(cluster, peer, "web")}) == 3

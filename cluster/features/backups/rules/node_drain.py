@@ -164,10 +164,11 @@ class _Drain:
 
     def _stays(self, service: Service, task: Task) -> bool:
         """Whether a task runs on until its replacement does."""
-        if self._places.needs_of(task) or self._replacement(task) is None:
+        replacement = self._replacement(task)
+        if self._places.needs_of(task) or replacement is None:
             return False
         reconciler = SlotReconciler(self._before, service, self._now, str)
-        return reconciler.is_start_first(Slot(task.slot, [task]))
+        return reconciler.is_start_first(Slot(task.slot, [task, replacement]))
 
     def _why_stopped(self, task: Task) -> _Reason:
         """Return why a task gets no replacement that runs."""

@@ -50,7 +50,8 @@ def test_a_service_looks_as_recorded(name: str) -> None:
 def test_members_that_templates_use_are_never_absent() -> None:
     """Such as `{{.Spec.TaskTemplate.ContainerSpec.DNSConfig.Nameservers}}` of a stack's service."""
     spec = ServiceSpec(name="web", task_template=TaskSpec(container_spec=ContainerSpec(image="i")))
-    template = service_spec_json(spec, insert_defaults=True)["TaskTemplate"]
+    service = Service(id=ServiceId("web"), meta=Meta(), spec=spec, spec_version=1)
+    template = service_json(service, make_state(), insert_defaults=True)["Spec"]["TaskTemplate"]
     assert template["ContainerSpec"]["DNSConfig"] == {}
     assert (template["Resources"], template["Placement"]) == ({}, {})
     assert service_spec_json(spec)["TaskTemplate"].keys() == {"ContainerSpec", "ForceUpdate"}
