@@ -17,6 +17,8 @@ from tools.workloads.default_backups import DefaultBackups
 
 Event = Callable[[Site], None]
 
+MAX_RELEASE_WAIT_S = 2
+"""The old container serves during a release, so no request waits for the new one."""
 PEAK_SHARE = 4 / 3
 BACKUPS = 50
 DEFAULT_BACKUPS = 5
@@ -28,13 +30,23 @@ CHECK_INTERVAL_S = 30
 
 def good_release(site: Site) -> None:
     """A new release is deployed."""
-    site.record.is_lossless = True
+    _expect_no_disturbance(site)
     site.launch()
     site.deploy(Release("2"))
 
 
+def crashing_release(site: Site) -> None:
+    """A release ends before it listens, and the owner deploys the former one after a minute."""
+    _expect_no_disturbance(site)
+    site.launch()
+    with site.lasting(site.times.timeout_s):
+        site.deploy(Release("2", crashes=True))
+    site.deploy(FIRST_RELEASE)
+
+
 def deaf_release(site: Site) -> None:
     """A release never listens, and the owner deploys the former one some minutes later."""
+    _expect_no_disturbance(site)
     site.launch()
     with site.lasting(site.times.repair_s):
         site.deploy(Release("2", listens=False), site.times.timeout_s)
@@ -160,6 +172,11 @@ def name_of(event: Event) -> str:
     return event.__name__.replace("_", "-")
 
 
+def _expect_no_disturbance(site: Site) -> None:
+    site.record.is_lossless = True
+    site.record.max_wait_s = MAX_RELEASE_WAIT_S
+
+
 BEHIND_TRAEFIK = (traefik_backups,)
 WITH_OWN_DISKS = default_backups
 """It runs alone and only in the plain form, on hosts with disks and clocks of their own."""
@@ -173,6 +190,7 @@ EVENTS = (
     deaf_release,
     slow_import,
     database_away,
+    crashing_release,
     peak,
     volume_move,
     deadly_page,

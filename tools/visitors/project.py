@@ -47,6 +47,7 @@ class Release(NamedTuple):
 
     name: str = "1"
     listens: bool = True
+    crashes: bool = False
     import_s: int = 0
     recovery_s: int = 0
     uploads_check_s: int = 0
@@ -92,6 +93,7 @@ def _web(domain: str, release: Release, times: Times) -> Json:
         "restart": "always",
         "depends_on": ["db"],
         "environment": {
+            "CRASHES": "yes" if release.crashes else "",
             "DATABASE_URL": f"postgresql://app:{PASSWORD}@db/app",
             "DATABASE_LIMIT_S": str(release.database_limit_s),
             "RELEASE": release.name,
@@ -123,8 +125,7 @@ def _follow_guide(file: Json, release: Release, times: Times) -> None:
     limits = {"resources": {"limits": {"memory": "256M"}}}
     web["healthcheck"] = _check(_WEB_CHECK, times)
     web["depends_on"] = {"db": {"condition": "service_healthy"}}
-    web["deploy"] = {"replicas": _GUIDE_REPLICAS, "update_config": {"order": "start-first"}}
-    web["deploy"] |= limits
+    web["deploy"] = {"replicas": _GUIDE_REPLICAS} | limits
     web["environment"]["WORK_S"] = str(_GUIDE_REPLICAS / CAPACITY_PER_S)
     db.setdefault("healthcheck", _check(_DATABASE_CHECK, times) | {"start_period": "2m"})
     db["deploy"] = limits

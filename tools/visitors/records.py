@@ -50,6 +50,7 @@ class Record:
         opened_s: failed requests count from here on, as the site had no public before.
         notice_s: how long status and doctor may take to learn of this event.
         is_lossless: the cluster must fail no request, whatever happens under Compose.
+        max_wait_s: no request to the cluster may take longer.
         signals: when a container was struck by a signal, other than for a repair.
         last_readings: of each source, once it was green after the recovery or its time was up.
         orders: what the site lists in the end, or None if it has not recovered.
@@ -58,6 +59,7 @@ class Record:
     opened_s: float = 0
     notice_s: float = NOTICE_S
     is_lossless: bool = False
+    max_wait_s: float | None = None
     requests: list[Request] = field(default_factory=list)
     signals: list[Span] = field(default_factory=list)
     deployments: list[Deployment] = field(default_factory=list)

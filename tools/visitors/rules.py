@@ -23,6 +23,8 @@ def violations(compose: Record, cluster: Record) -> Iterator[str]:
     """Yield a sentence for each rule that was broken."""
     yield from comparison_violations(compose, cluster)
     yield from data_violations(cluster)
+    if cluster.max_wait_s is not None and longest_wait_s(cluster) > cluster.max_wait_s:
+        yield f"a request waited for {longest_wait_s(cluster):.1f} s"
     for source in SOURCES:
         if green := false_greens(cluster, source):
             yield f"{source}: green while the site was down, in {len(green)} of the readings"

@@ -128,7 +128,7 @@ class ClusterSide(Side):
         self._lead_s = 0.0
 
     def deploy(self, timeout_s: int) -> Done:
-        options = ("--atomic", "--strict", "--timeout", str(timeout_s))
+        options = ("--timeout", str(timeout_s))
         # Without its name, a site would be refused as the twin of one that has started first.
         return self.command("deploy", *options, *self._more_options, *NO_REGISTRY, self.name)
 
@@ -165,7 +165,7 @@ class TraefikSide(ClusterSide):
     """The same nodes, where visitors come through the project's Traefik, which asks the engine."""
 
     # Traefik takes up to two seconds to apply what it has learned.
-    _more_options = ("--ignore", "engine-socket", "--stable", "5")
+    _more_options = ("--stable", "5")
 
     def __init__(self, servers: Servers, name: str, port: int) -> None:
         super().__init__(servers, name)

@@ -137,6 +137,8 @@ def main() -> None:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     signal.signal(signal.SIGUSR1, lambda *_: IS_BROKEN.set())
     time.sleep(float(os.environ["START_S"]))
+    if os.environ["CRASHES"]:
+        sys.exit("This release cannot start.")
     with Server(("0.0.0.0", PORT), Handler) as server:
         server.serve_forever()
 

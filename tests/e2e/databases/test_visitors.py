@@ -20,7 +20,7 @@ CASES = (
 )
 
 
-def test_a_peak_fails_no_request_and_a_release_that_never_listens_is_not_green(
+def test_neither_a_peak_nor_a_release_that_never_listens_fails_a_request(
     cluster: Cluster, tmp_path: Path
 ) -> None:
     cluster.load_images(IMAGE_SET)
@@ -37,7 +37,5 @@ def test_a_peak_fails_no_request_and_a_release_that_never_listens_is_not_green(
         assert rules.lost_writes(record) == rules.lost_writes(comparison.compose.record) == []
         assert [reading.problems for reading in record.last_readings] == [(), (), ()]
     peak, deaf = (comparison.cluster.record for comparison in comparisons)
-    assert rules.failures(peak) == []
-    # On a busy machine, the rollback can outlast the short timeout too, which gives 1.
-    assert [deployment.exit_code for deployment in deaf.deployments] in ([0, 3, 0], [0, 1, 0])
-    assert rules.false_greens(deaf, "status") == rules.false_greens(deaf, "doctor") == []
+    assert rules.failures(peak) == rules.failures(deaf) == []
+    assert [deployment.exit_code for deployment in deaf.deployments] == [0, 5, 0]
