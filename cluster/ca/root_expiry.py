@@ -21,4 +21,4 @@ def root_findings(cluster: Cluster | None, now: Timestamp) -> list[Finding]:
         return []
     text = f"the root certificate ends on {time_text(ends)}, and those of all nodes with it"
     remedy = "replace it before then: stack cluster ca --rotate"
-    return [finding("warning", "certificates", None, text, remedy, "root")]
+    return [finding("warning", "certificates.root", None, text, remedy)]

@@ -38,7 +38,7 @@ def service_warnings(state: ClusterState, spec: ServiceSpec) -> tuple[str, ...]:
         *spec_warnings(state, spec),
         *placement_warnings(state, spec),
         *(text for one in state.admission for text in one.warnings(state, spec)),
-        *(f"{text}: {remedy}" for _, text, remedy in other_writers(state, spec)),
+        *(f"{text}: {remedy}" for *_, text, remedy in other_writers(state, spec)),
     )
 
 

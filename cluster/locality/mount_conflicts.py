@@ -46,11 +46,11 @@ def other_options(state: ClusterState, spec: ServiceSpec) -> Iterator[OtherOptio
             )
 
 
-def other_writers(state: ClusterState, spec: ServiceSpec) -> Iterator[tuple[Node, str, str]]:
+def other_writers(state: ClusterState, spec: ServiceSpec) -> Iterator[tuple[Node, str, str, str]]:
     """Yield where plain containers write to a volume that a service writes to as well.
 
-    Plain containers are those that are not tasks. Each result is a node, the problem and the
-    remedy.
+    Plain containers are those that are not tasks. Each result is a node, the volume, the problem
+    and the remedy.
     """
     for mount, node, volume in _volumes_of(state, spec):
         if volume.writers and not mount.read_only and node.status.state == "ready":
@@ -60,7 +60,7 @@ def other_writers(state: ClusterState, spec: ServiceSpec) -> Iterator[tuple[Node
                 f"{volume.name} for writing, and so does service {spec.name}"
             )
             stop = f"{STOP_WRITERS}{' '.join(names[:_MOST_WRITERS])}` there"
-            yield node, text, f"two writers can destroy a database: {stop}"
+            yield node, volume.name, text, f"two writers can destroy a database: {stop}"
 
 
 def asked_by(mount: Mount) -> VolumeSettings:

@@ -3,101 +3,87 @@
 Programs still get each problem by itself.
 """
 
-import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from stack.engine_api.wording import name_some
 
+REBOOT_COMMAND: Final = "stack node reboot"
 _MAX_NAMED: Final = 5
-_VOLUME: Final = re.compile(r"\bvolume ([\w.-]+)")
-_ANY_NAME: Final = "\0"
 
 
 class Statement(NamedTuple):
-    """A problem in words; only those of one `kind` are joined. `node` may be "" or name several.
+    """The members of a finding that rows are made of. `node` may be "" or name several."""
 
-    With `takes_nodes`, the remedy is a command that ends with the node, and can take several.
-    """
-
-    kind: tuple[str, ...]
+    code: str
     node: str
     text: str
     remedy: str = ""
-    takes_nodes: bool = False
+    cause: str = ""
+    volumes: tuple[str, ...] = ()
+    stack: str = ""
+    severity: str = ""
+    check: str = ""
 
 
 def joined_findings(findings: Iterable[Mapping[str, Any]]) -> list[dict[str, str]]:
     """Return the doctor's findings, as the API lists them, in rows that say each cause once."""
     statements = []
     for one in findings:
-        kind = (one["Severity"], one["Check"])
-        takes_nodes = one["Check"] == "reboot" and one["Remedy"].endswith(f" {one['Node']}")
-        statements.append(Statement(kind, one["Node"], one["Text"], one["Remedy"], takes_nodes))
-    return [
-        {"Severity": severity, "Check": check, "Node": node, "Text": text, "Remedy": remedy}
-        for (severity, check), node, text, remedy, _ in said_once(statements)
-    ]
+        # A leader of 0.7.0 sends neither codes nor objects.
+        words = (one.get("Code", ""), one["Node"], one["Text"], one["Remedy"])
+        objects = (one.get("Cause", ""), tuple(one.get("Volumes", ())), one.get("Stack", ""))
+        statements.append(Statement(*words, *objects, one["Severity"], one["Check"]))
+    shown = ("Severity", "Check", "Code", "Node", "Text", "Remedy")
+    return [{name: getattr(row, name.lower()) for name in shown} for row in said_once(statements)]
 
 
 def said_once(statements: Iterable[Statement]) -> list[Statement]:
     """Join the statements that differ only in their volume, their cause or their node."""
-    by_volume: dict[Statement, list[Statement]] = {}
-    for statement in dict.fromkeys(statements):
-        by_volume.setdefault(_without_volume(statement), []).append(statement)
-    by_cause: dict[Statement, list[Statement]] = {}
-    for statement in map(_of_volumes, by_volume.values()):
-        by_cause.setdefault(_without_cause(statement), []).append(statement)
-    by_node: dict[tuple[Statement, bool], list[Statement]] = {}
-    for statement in map(_of_causes, by_cause.values()):
-        by_node.setdefault((_without_node(statement), not statement.node), []).append(statement)
-    return [_of_nodes(alike) for alike in by_node.values()]
+    rows = list(dict.fromkeys(statements))
+    rows = [_of_volumes(alike) for alike in _grouped(rows, _without_volume)]
+    rows = [_of_causes(alike) for alike in _grouped(rows, _without_cause)]
+    return [_of_nodes(alike) for alike in _grouped(rows, _without_node)]
 
 
-def _volume_of(statement: Statement) -> str:
-    match = _VOLUME.search(statement.text)
-    return match[1] if match and not match[1].isalpha() else ""  # a plain word may be no name
+def _grouped(rows: list[Statement], key: Callable[[Statement], Hashable]) -> list[list[Statement]]:
+    groups: dict[Hashable, list[Statement]] = {}
+    for row in rows:
+        groups.setdefault(key(row), []).append(row)
+    return list(groups.values())
 
 
-def _without_volume(statement: Statement) -> Statement:
-    name = _volume_of(statement)
-    if not name:
-        return statement
-    text = statement.text.replace(name, _ANY_NAME)
-    return statement._replace(text=text, remedy=statement.remedy.replace(name, _ANY_NAME))
+def _without_volume(row: Statement) -> Hashable:
+    return (row.code, row.severity, row.node, row.cause) if row.volumes and row.cause else row
 
 
 def _of_volumes(alike: Sequence[Statement]) -> Statement:
     first, *others = alike
-    if not others:
-        return first
-    names = ", ".join(map(_volume_of, others))  # all, as each may need the remedy
-    return first._replace(text=f"{first.text}; likewise {names}")
+    names = ", ".join(other.volumes[0] for other in others)  # all, as each may need the remedy
+    return first._replace(text=f"{first.text}; likewise {names}") if others else first
 
 
-def _without_cause(statement: Statement) -> Statement:
-    """Keep only the summary of a statement about a stack, which may have several causes."""
-    summary, _, cause = statement.text.partition(": ")
-    if cause and summary.startswith("stack "):
-        return statement._replace(text=summary, remedy=_ANY_NAME)
-    return statement
+def _without_cause(row: Statement) -> Hashable:
+    """Several obstacles may keep one stack from coming back after the loss of a node."""
+    is_obstacle = row.code == "volumes.no-return" and row.stack
+    return (row.severity, row.node, row.stack) if is_obstacle else row
 
 
 def _of_causes(alike: Sequence[Statement]) -> Statement:
     first, *others = alike
-    causes = (other.text.partition(": ")[2] for other in others)
+    causes = (other.cause for other in others)
     remedies = dict.fromkeys(one.remedy for one in alike if one.remedy)
     return first._replace(text="; ".join((first.text, *causes)), remedy="; ".join(remedies))
 
 
-def _without_node(statement: Statement) -> Statement:
-    remedy = statement.remedy.rpartition(" ")[0] if statement.takes_nodes else statement.remedy
-    return statement._replace(node="", remedy=remedy)
+def _without_node(row: Statement) -> Hashable:
+    remedy = "" if row.code == "reboot.due" else row.remedy
+    return row._replace(node="", remedy=remedy), not row.node
 
 
 def _of_nodes(alike: Sequence[Statement]) -> Statement:
-    first = alike[0]
+    first, *others = alike
     remedy = first.remedy
-    if first.takes_nodes:
-        remedy = " ".join((remedy, *(one.remedy.rpartition(" ")[2] for one in alike[1:])))
+    if first.code == "reboot.due":  # one command takes all nodes
+        remedy += "".join(other.remedy.removeprefix(REBOOT_COMMAND) for other in others)
     return first._replace(node=name_some((one.node for one in alike), _MAX_NAMED), remedy=remedy)

@@ -7,13 +7,15 @@ import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
+from msgspec.structs import replace
+
 from cluster.api.local_node import STILL_MANAGED
 from cluster.daemon.membership.state_dir import Membership
 from cluster.dispatcher.host_check import connection_error
 from cluster.errors import ClusterError, FailedPrecondition, NotLeader, Unavailable
 from cluster.locality.takeover import takeover_steps
 from cluster.model.ids import NodeId
-from cluster.model.messages.diagnosis import Finding
+from cluster.model.messages.diagnosis import Code, Finding, finding
 from cluster.model.nodes.certificate_expiry import RENEW, RENEW_OR_SET_CLOCK, recorded_expiry
 from cluster.model.nodes.node import Node
 from cluster.model.units import Timestamp
@@ -58,7 +60,7 @@ async def diagnose_managers(
                 continue
             text = f"does not respond as a manager: {error}"
             remedy = _MAY_BE_SLOW if error == _SILENT else _START
-            found.append(manager_error(node.id, node.shown_name, text, remedy))
+            found.append(manager_error("managers.absent", node.id, node.shown_name, text, remedy))
     responding = {own_id, *(raft_id for raft_id, error in errors.items() if not error)}
     count = len(responding.intersection(voters))
     needed = majority(len(voters))
@@ -76,7 +78,11 @@ async def diagnose_managers(
         remedy = "retry in a few seconds; if that does not help, see the managers' logs"
     node_id = own.id if own else NodeId("")
     name = own.shown_name if own else ""
-    return (*expired, *found, manager_error(node_id, name, text + NOT_CHECKED, remedy))
+    return (
+        *expired,
+        *found,
+        manager_error("managers.no-leader", node_id, name, text + NOT_CHECKED, remedy),
+    )
 
 
 def diagnose_expired(node_id: NodeId, hostname: str, expiry: str) -> Finding:
@@ -85,18 +91,22 @@ def diagnose_expired(node_id: NodeId, hostname: str, expiry: str) -> Finding:
 
 
 def _expired(node_id: NodeId, name: str, text: str, remedy: str) -> Finding:
-    return Finding("error", "certificates", node_id, name, text, remedy)
+    return manager_error("certificates.end", node_id, name, text, remedy)
 
 
 async def diagnose_locked(locked: Membership, hostname: str) -> tuple[Finding, ...]:
     """Return what a locked manager can say: it cannot read the cluster's state."""
     others = [addr for addr in locked.managers if addr != locked.manager_addr]
     text = "is locked, and takes no part in the cluster" + NOT_CHECKED
-    found = [manager_error(locked.node_id, hostname, text, "'stack cluster unlock' here")]
+    found = [
+        manager_error(
+            "managers.locked", locked.node_id, hostname, text, "'stack cluster unlock' here"
+        )
+    ]
     for addr, error in zip(others, await results_of(map(connection_error, others)), strict=True):
         if error:
             text = f"cannot connect to the manager at {addr}: {error}"
-            found.append(manager_error(locked.node_id, hostname, text, _START))
+            found.append(manager_error("managers.absent", locked.node_id, hostname, text, _START))
     return tuple(found)
 
 
@@ -109,9 +119,9 @@ async def _why_unresponsive(node: Node, connect: Callable[[str], NodeChannel]) -
     return await connection_error(addr) or _SILENT
 
 
-def manager_error(node_id: NodeId, name: str, text: str, remedy: str) -> Finding:
+def manager_error(code: Code, node_id: NodeId, name: str, text: str, remedy: str) -> Finding:
     """Return a problem of a manager, which need not be in the cluster's state."""
-    return Finding("error", "managers", node_id, name, text, remedy)
+    return replace(finding("error", code, None, text, remedy), node_id=node_id, node=name)
 
 
 async def check_majority_lost(

@@ -110,7 +110,11 @@ class Rivals:
         """Return the doctor's finding while the cluster is split."""
         name = self._name(self._own)
         text = f"has found that {self._problem}"
-        return [manager_error(self._own, name, text, self._remedy)] if self._is_split() else []
+        return (
+            [manager_error("managers.split", self._own, name, text, self._remedy)]
+            if self._is_split()
+            else []
+        )
 
     def _has_stepped_down(self, caller: NodeId, pem: str) -> bool:
         """Return whether this generation has replaced the revoked certificate `pem`."""

@@ -78,7 +78,9 @@ def with_clocks(
     ]
     remedy = "synchronize the clocks with NTP; nodes then come back by themselves"
     wrong = (node for node in state.nodes if node.id in texts)
-    return advised + [finding("error", "clock", node, texts[node.id], remedy) for node in wrong]
+    return advised + [
+        finding("error", "clock.wrong", node, texts[node.id], remedy) for node in wrong
+    ]
 
 
 async def _successors(clock: ClusterClock, state: ClusterState, raft: Driver) -> list[int]:

@@ -2,17 +2,16 @@
 
 Work is *announced* if the state shows it: the reboot of a node by ``stack node reboot``, the
 transfer of a volume, and the rollback of a stack with its data. Nodes of two releases show an
-upgrade. As in `problem_stacks`, a finding is matched by the names in its text.
+upgrade. A finding is matched by its objects.
 """
 
 from collections.abc import Iterator, Set
 from typing import Final, NamedTuple
 
 from cluster.commands.deployments.leases import held_lease
-from cluster.features.alerts.problem_stacks import names_in
 from cluster.locality.homes import homes_of
 from cluster.locality.service_needs import DECLARED, needed_services
-from cluster.model.messages.diagnosis import Finding, headline
+from cluster.model.messages.diagnosis import Finding
 from cluster.model.nodes.node import Node
 from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
@@ -42,17 +41,13 @@ _UNDISTURBED: Final = frozenset(
 
 
 class Work(NamedTuple):
-    """What announced work disturbs at one moment.
-
-    Attributes:
-        node_ids: the nodes that are being rebooted.
-        node_names: their names and addresses, which a finding may give as its cause.
-        names: services, domains and volumes, which a finding may be about.
-    """
+    """What announced work disturbs at one moment; the nodes are those that are being rebooted."""
 
     node_ids: Set[str] = frozenset()
     node_names: Set[str] = frozenset()
-    names: Set[str] = frozenset()
+    services: Set[str] = frozenset()
+    volumes: Set[str] = frozenset()
+    domains: Set[str] = frozenset()
 
     def patience_s(self, problem: Finding) -> float:
         """Return how long a problem that begins now is expected to last; 0 if it is unexpected."""
@@ -62,8 +57,10 @@ class Work(NamedTuple):
             return 0.0
         is_explained = (
             problem.node_id in self.node_ids
-            or not self.node_names.isdisjoint(names_in(problem.text))
-            or not self.names.isdisjoint(names_in(headline(problem.text)))
+            or not self.node_names.isdisjoint(problem.nodes)
+            or not self.services.isdisjoint(problem.services)
+            or not self.volumes.isdisjoint(problem.volumes)
+            or not self.domains.isdisjoint(problem.domains)
         )
         return OVERRUN_S if is_explained else 0.0
 
@@ -77,9 +74,9 @@ def work_in(state: ClusterState, now: Timestamp) -> Work:
     """Return what the announced work of a state disturbs."""
     nodes = rebooting_nodes(state)
     node_ids = {node.id for node in nodes}
-    node_names = {name for node in nodes for name in (node.shown_name, node.address) if name}
+    node_names = {node.shown_name for node in nodes}
     stopped_volumes = set()
-    names = {backup.volume for node in nodes for backup in node.backups}
+    volumes = {backup.volume for node in nodes for backup in node.backups}
     for name, home in homes_of(state).items():
         node = state.node(home.node_id)
         # The transfer of a lost node's volume ends an outage that nobody has announced.
@@ -87,12 +84,12 @@ def work_in(state: ClusterState, now: Timestamp) -> Work:
         if home.node_id in node_ids or (hold is not None and not hold.is_open):
             stopped_volumes.add(name)
         elif hold is not None:
-            names.add(name)  # its services go on, but it gets no backups
+            volumes.add(name)  # its services go on, but it gets no backups
     stopped = list(_stopped_services(state, node_ids, stopped_volumes, now))
-    for service in (*stopped, *_sufferers(state, stopped)):
-        names.add(service.spec.name)
-        names.update(route.name for route in routes_of(service.spec.labels))
-    return Work(node_ids, node_names, _without_words(names | stopped_volumes))
+    disturbed = (*stopped, *_sufferers(state, stopped))
+    services = {service.spec.name for service in disturbed}
+    domains = {route.address for one in disturbed for route in routes_of(one.spec.labels)}
+    return Work(node_ids, node_names, services, volumes | stopped_volumes, domains)
 
 
 def _stopped_services(
@@ -145,10 +142,3 @@ def _sufferers(state: ClusterState, stopped: list[Service]) -> Iterator[Service]
             or any(needed.id in down for needed in needed_services(state, service, DECLARED))
         ):
             yield service
-
-
-def _without_words(names: Set[str]) -> set[str]:
-    """Return names as `names_in` finds them; a plain word counts only after its kind."""
-    words = {name for name in names if name.isalpha()}
-    with_kinds = {f"{kind} {word}" for kind in ("service", "volume", "domain") for word in words}
-    return {*with_kinds, *(name for name in names if name not in words)}

@@ -16,7 +16,8 @@ def receiver_findings(state: ClusterState, _: Timestamp) -> Iterator[Finding]:
     for name, receiver in the_cluster(state).receivers.items():
         if receiver.error:
             text = f"receiver {name} cannot be reached: {receiver.error}"
-            yield finding("warning", "alerts", None, text, "fix it, then: stack alert test", name)
+            remedy = "fix it, then: stack alert test"
+            yield finding("warning", "alerts.unreachable", None, text, remedy).about(key=name)
 
 
 def reboot_findings(state: ClusterState) -> Iterator[Finding]:
@@ -24,4 +25,5 @@ def reboot_findings(state: ClusterState) -> Iterator[Finding]:
     for node in rebooting_nodes(state):
         text = "is in an unfinished `stack node reboot`"
         remedy = "if that command no longer runs, run it again"
-        yield replace(finding("note", "reboot", node, text, remedy), affects_visitors=True)
+        note = finding("note", "reboot.unfinished", node, text, remedy)
+        yield replace(note, affects_visitors=True)

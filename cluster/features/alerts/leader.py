@@ -17,7 +17,6 @@ import aiohttp
 from cluster.errors import ClusterError
 from cluster.features.alerts import rules
 from cluster.features.alerts.announced_work import Work, work_in
-from cluster.features.alerts.problem_stacks import stacks_by_name, without_previews
 from cluster.features.interface import Monitor
 from cluster.model.cluster import AlertReceiver
 from cluster.model.messages.diagnosis import Finding
@@ -57,7 +56,7 @@ class Alerter:
             except Exception:
                 log.exception("cannot check the cluster for alerts")
                 continue
-            found = without_previews(self._store.view(), found)
+            found = rules.without_previews(self._store.view(), found)
             work = work_in(self._store.view(), self._clock.now()) if has_webhook else Work()
             async with TaskGroup() as group:
                 for name, receiver in receivers.items():
@@ -68,15 +67,12 @@ class Alerter:
     ) -> None:
         """Send a receiver what is due, and store what it knows now or why the request failed."""
         state = self._states.get(name, rules.ReceiverState())
-        stacks = stacks_by_name(self._store.view()) if found else {}
         now_s = self._clock.monotonic_s()
-        state, notice = rules.decide(state, name, receiver, found, stacks, now_s, work)
+        state, notice = rules.decide(state, name, receiver, found, now_s, work)
         self._states[name] = state
         if notice is None:
             return
-        firing = list(notice.firing.values())
-        resolved = list(notice.resolved.values())
-        error = await send(receiver, rules.message(self._store.view(), firing, resolved))
+        error = await send(receiver, rules.message(self._store.view(), notice))
         reported = receiver.reported
         if not error:
             reported = rules.reported_after(reported, notice)

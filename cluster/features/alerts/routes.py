@@ -17,7 +17,7 @@ from cluster.api.routing import NOT_AUDITED, Routes
 from cluster.commands.cluster import the_cluster
 from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
 from cluster.features.alerts.leader import send
-from cluster.features.alerts.rules import message, update_receiver
+from cluster.features.alerts.rules import Notice, message, update_receiver
 from cluster.model.cluster import AlertReceiver
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
@@ -49,7 +49,7 @@ async def add_receiver(api: RequestContext, request: ApiRequest) -> web.StreamRe
     store = api.store
     given = await request.decoded(decode_body, AlertReceiver)
     host = _host_of(given.url)
-    if error := await send(given, message(store.view(), (), ())):
+    if error := await send(given, message(store.view(), Notice())):
         raise FailedPrecondition(f"the leader cannot send to {host}: {error}", "check the URL")
     name = await store.update(partial(_add, given, host))
     return json_response({"Name": name}, status=HTTPStatus.CREATED)
@@ -73,7 +73,7 @@ async def remove_receiver(api: RequestContext, request: ApiRequest) -> web.Strea
 async def send_test(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Send a test message from the leader, and return the error if there is one."""
     receiver = _named(api.store.view(), request)
-    error = await send(receiver, message(api.state, (), ()))
+    error = await send(receiver, message(api.state, Notice()))
     await api.store.update(partial(update_receiver, url=receiver.url, error=error))
     return json_response({"Error": error})
 

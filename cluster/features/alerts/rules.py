@@ -1,15 +1,14 @@
 """Decides which of the doctor's findings a receiver is told about, when, and in which words; pure.
 
-A problem is identified by the subject of its finding, NODE_ID/CHECK/TOPIC. It fires once it has
-lasted a while, and is resolved once it has been gone for a while. One that begins during
-`announced_work` that explains it has to last longer. `leader` sends the messages.
+A problem is identified by the subject of its finding. It fires once it has lasted a while, and is
+resolved once it has been gone for a while. One that begins during `announced_work` that explains it
+has to last longer. `leader` sends the messages.
 
 A *group* is the problems that one check finds in one stack, or outside all stacks. Limits apply to
 each group, so that the failures of one stack hide none of another.
 """
 
 import math
-import re
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import zip_longest
@@ -19,13 +18,13 @@ from msgspec.structs import replace
 
 from cluster.commands.cluster import the_cluster
 from cluster.features.alerts.announced_work import OVERRUN_S, Work
-from cluster.features.alerts.problem_stacks import stack_of_problem
+from cluster.features.alerts.former_subjects import with_former_subjects
 from cluster.model.cluster import AlertReceiver
-from cluster.model.messages.diagnosis import LOST_DATA, Finding, headline
+from cluster.model.messages.diagnosis import Finding, headline
 from cluster.store.audit_log import printable
+from cluster.store.previews import is_preview
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
-from stack.engine_api.phrases import RESTORE_COMMAND
 from stack.engine_api.repetitions import Statement, said_once
 
 FIRING_AFTER_S: Final = 60.0  # shorter problems, such as a reboot, cause no message
@@ -38,7 +37,7 @@ _MAX_LINES: Final = 9  # of `_MAX_LINE_CHARS` each, except those with a command
 _MAX_DISCORD_CHARS: Final = 2000  # it refuses a longer message
 _CLUSTER_ID_CHARS: Final = 12  # as in the tables of the command line
 _MAX_LINE_CHARS: Final = 200
-_LINE: Final = re.compile(r"(?:\[(.*?)\] )?(.*)", re.DOTALL)  # the node, if any, and the text
+_LOST_DATA: Final = "services.lost-data"  # its remedy begins with the command that restores it
 _NO_WORK: Final = Work()
 
 
@@ -48,17 +47,20 @@ class ReceiverState(NamedTuple):
     Attributes:
         due_at_s: by subject, when the receiver is to hear that a problem has begun or ended.
         quiet_until_s: the receiver gets no request before this time.
+        findings: the last finding of each problem that is present or reported, by its subject.
     """
 
     due_at_s: Mapping[str, float] = {}
     quiet_until_s: float = -math.inf
+    findings: Mapping[str, Finding] = {}
 
 
 class Notice(NamedTuple):
-    """What one request tells a receiver: a line for each problem, by its subject."""
+    """What one request tells a receiver: a line for each problem, and its finding if known."""
 
-    firing: Mapping[str, str]
-    resolved: Mapping[str, str]
+    firing: Mapping[str, str] = {}
+    resolved: Mapping[str, str] = {}
+    findings: Mapping[str, Finding] = {}
 
 
 class _Group(NamedTuple):
@@ -66,12 +68,16 @@ class _Group(NamedTuple):
     stack: str
 
 
+def without_previews(state: ClusterState, found: Sequence[Finding]) -> list[Finding]:
+    """Return the problems that concern more than previews: a branch may fail, and wake nobody."""
+    return [problem for problem in found if not is_preview(state, problem.stack)]
+
+
 def decide(
     state: ReceiverState,
     name: str,
     receiver: AlertReceiver,
     found: Sequence[Finding],
-    stacks: Mapping[str, str],
     now_s: float,
     work: Work = _NO_WORK,
 ) -> tuple[ReceiverState, Notice | None]:
@@ -79,29 +85,31 @@ def decide(
 
     A webhook gets a notice when changes are due. A heartbeat URL gets one whenever it may. The
     notice of a lost node names all services that do not run, whether or not they are due or known.
-    `stacks` is the result of `problem_stacks.stacks_by_name`.
     """
     reported = receiver.reported
     is_webhook = receiver.kind == "webhook"
-    problems = _problems_for(name, receiver, found, stacks) if is_webhook else {}
-    delays_s = _delays_s(problems, reported, found, work)
+    found = list(with_former_subjects(found, reported))
+    findings = {subject: one for subject, one in state.findings.items() if subject in reported}
+    findings |= {problem.subject: problem for problem in found}
+    problems = _problems_for(name, receiver, found) if is_webhook else {}
+    delays_s = _delays_s(problems, reported, findings, work)
     due_at_s = {one: state.due_at_s.get(one, now_s + delay_s) for one, delay_s in delays_s.items()}
     due = _due_subjects(due_at_s, now_s)
     has_nothing_to_say = is_webhook and not due
     if has_nothing_to_say or now_s < state.quiet_until_s:
-        return state._replace(due_at_s=due_at_s), None
+        return state._replace(due_at_s=due_at_s, findings=findings), None
     begun = [subject for subject in due if subject in problems]
     ended = [subject for subject in due if subject not in problems]
     if lost_nodes := list(filter(_is_lost_node, begun)):
         begun = list(dict.fromkeys([*lost_nodes, *_outages(found, problems), *begun]))
-    offers = {one.subject: _offer_line(one) for one in found if _is_lost_data(one.subject)}
-    begun.sort(key=lambda subject: (not _is_lost_node(subject), subject not in offers))
-    lines = {**problems, **offers}
+    lost_data = {problem.subject for problem in found if problem.code == _LOST_DATA}
+    begun.sort(key=lambda subject: (not _is_lost_node(subject), subject not in lost_data))
     notice = Notice(
-        firing={subject: lines[subject] for subject in begun[:_MAX_PER_MESSAGE]},
+        firing={subject: problems[subject] for subject in begun[:_MAX_PER_MESSAGE]},
         resolved={subject: reported[subject] for subject in ended[:_MAX_PER_MESSAGE]},
+        findings=findings,
     )
-    return ReceiverState(due_at_s=due_at_s, quiet_until_s=now_s + REPEAT_S), notice
+    return ReceiverState(due_at_s, now_s + REPEAT_S, findings), notice
 
 
 def state_after(state: ReceiverState, delivered: Notice) -> ReceiverState:
@@ -115,29 +123,24 @@ def reported_after(reported: Mapping[str, str], delivered: Notice) -> dict[str, 
     """Return the open problems that a receiver knows of once it has accepted a notice."""
     ended = delivered.resolved
     still_open = {subject: line for subject, line in reported.items() if subject not in ended}
-    # The message that resolves a problem must not repeat its command.
-    begun = {
-        subject: _line("", headline(line)) if _is_lost_data(subject) else line
-        for subject, line in delivered.firing.items()
-    }
-    return {**still_open, **begun}
+    return {**still_open, **delivered.firing}
 
 
-def message(state: ClusterState, firing: Sequence[str], resolved: Sequence[str]) -> dict[str, Any]:
+def message(state: ClusterState, notice: Notice) -> dict[str, Any]:
     """Return the JSON for all kinds of receivers; without any problem it is a test message."""
     cluster_id = the_cluster(state).id
-    lines = [f"PROBLEM: {line}" for line in _joined(firing)]
-    lines += [f"RESOLVED: {line}" for line in _joined(resolved)]
-    text = _text_of(cluster_id, lines, is_firing=bool(firing))
-    content = text
-    if len(text) > _MAX_DISCORD_CHARS:
-        content = _text_of(cluster_id, list(map(_without_offer, lines)), is_firing=bool(firing))
+    known = (problem for subject, problem in notice.findings.items() if subject in notice.firing)
+    offers = {one.subject: _offer_line(one) for one in known if one.code == _LOST_DATA}
+    with_offers = notice._replace(firing={**notice.firing, **offers})
+    text = _text_of(cluster_id, with_offers)
+    # A part of a command would restore too little, so a long one is left out instead of being cut.
+    content = text if len(text) <= _MAX_DISCORD_CHARS else _text_of(cluster_id, notice)
     return {
         "text": text,  # shown by Slack and ntfy
         "content": content,  # shown by Discord
         "cluster": cluster_id,
-        "firing": firing,
-        "resolved": resolved,
+        "firing": list(with_offers.firing.values()),
+        "resolved": list(notice.resolved.values()),
     }
 
 
@@ -152,11 +155,13 @@ def update_receiver(tx: Transaction, url: str, **members: Any) -> None:
             tx.update(replace(cluster, receivers={**cluster.receivers, name: new}))
 
 
-def _text_of(cluster_id: str, problems: Sequence[str], *, is_firing: bool) -> str:
-    lines = list(problems[:_MAX_LINES])
+def _text_of(cluster_id: str, notice: Notice) -> str:
+    problems = [f"PROBLEM: {line}" for line in _joined(notice.firing, notice.findings)]
+    problems += [f"RESOLVED: {line}" for line in _joined(notice.resolved, notice.findings)]
+    lines = problems[:_MAX_LINES]
     if len(problems) > _MAX_LINES:
         lines.append(f"and {len(problems) - _MAX_LINES} more")
-    if is_firing:
+    if notice.firing:
         lines.append("Run `stack cluster doctor` for causes and remedies.")
     if not lines:
         lines.append("This is a test.")
@@ -164,20 +169,18 @@ def _text_of(cluster_id: str, problems: Sequence[str], *, is_firing: bool) -> st
     return text.replace("<", "?").replace("@", "?")  # chats would make mentions of them
 
 
-def _without_offer(line: str) -> str:
-    """Leave the command out of a message's line, because a part of it would restore too little."""
-    if not RESTORE_COMMAND.is_in(line):
-        return line
-    label, _, problem = line.partition(": ")
-    return f"{label}: {_line('', headline(problem))}"
-
-
-def _joined(lines: Sequence[str]) -> Iterator[str]:
+def _joined(lines: Mapping[str, str], findings: Mapping[str, Finding]) -> Iterator[str]:
     """Yield one line for those that differ only in their node or their volume."""
-    parts = filter(None, map(_LINE.fullmatch, lines))
-    for joined in said_once(Statement((), part[1] or "", part[2]) for part in parts):
-        is_offer = not joined.node and RESTORE_COMMAND.is_in(joined.text)
-        yield joined.text if is_offer else _line(joined.node, joined.text)
+    statements = []
+    for subject, line in lines.items():
+        one = findings.get(subject)
+        if one is not None and line == _line(one.node, headline(one.text)):
+            text = headline(one.text)
+            statements.append(Statement(one.code, one.node, text, "", one.cause, one.volumes))
+        else:  # it has a command, counts problems, or was told in other words than it has now
+            statements.append(Statement("", "", line))
+    for joined in said_once(statements):
+        yield _line(joined.node, joined.text) if joined.code or joined.node else joined.text
 
 
 def _offer_line(problem: Finding) -> str:
@@ -193,9 +196,7 @@ def _line(node: str, text: str) -> str:
     return printable(f"[{node}] {text}" if node else text, _MAX_LINE_CHARS)
 
 
-def _problems_for(
-    name: str, receiver: AlertReceiver, found: Sequence[Finding], stacks: Mapping[str, str]
-) -> dict[str, str]:
+def _problems_for(name: str, receiver: AlertReceiver, found: Sequence[Finding]) -> dict[str, str]:
     """Return a line for each problem that the receiver `name` should know of, by its subject.
 
     Once it knows that a node is down, no other problem of that node begins or ends. It is not told
@@ -212,11 +213,11 @@ def _problems_for(
     # Within the limit of a group, reported problems come first, and then errors before warnings.
     ranked = sorted(found, key=lambda problem: (problem.subject not in reported, problem.severity))
     for problem in ranked:
-        is_about_receiver = problem.subject == f"/alerts/{name}"
+        is_about_receiver = problem.subject == f"/alerts/unreachable/{name}"
         is_of_lost_node = _node_of(problem.subject) in lost_nodes
         is_urgent = problem.severity != "note" or problem.affects_visitors
         if is_urgent and not is_about_receiver and not is_of_lost_node:
-            groups[_Group(problem.check, stack_of_problem(problem, stacks))].append(problem)
+            groups[_Group(problem.check, problem.stack)].append(problem)
     lines = {subject: line for subject, line in reported.items() if _node_of(subject) in lost_nodes}
     of_groups = (_lines_of(group, problems, reported).items() for group, problems in groups.items())
     for turn in zip_longest(*of_groups):
@@ -266,16 +267,15 @@ def _is_lost_node(subject: str) -> bool:
     return subject == f"{_node_of(subject)}/nodes/down"
 
 
-def _is_lost_data(subject: str) -> bool:
-    return subject.startswith(f"/services/{LOST_DATA}")
-
-
 def _node_of(subject: str) -> str:
     return subject.partition("/")[0]
 
 
 def _delays_s(
-    problems: Mapping[str, str], reported: Mapping[str, str], found: Sequence[Finding], work: Work
+    problems: Mapping[str, str],
+    reported: Mapping[str, str],
+    found: Mapping[str, Finding],
+    work: Work,
 ) -> dict[str, float]:
     """Return how long each difference between `problems` and the `reported` ones has to last.
 
@@ -284,14 +284,13 @@ def _delays_s(
     """
     unseen = {one for one in reported if _node_of(one) in work.node_ids and not _is_lost_node(one)}
     unseen.difference_update(problems)
-    unseen_topics = {subject.partition("/")[2] for subject in unseen}
-    by_subject = {problem.subject: problem for problem in found}
+    unseen_kinds = {subject.partition("/")[2] for subject in unseen}
     delays_s = {}
     for subject in problems:
         if subject in reported:
             continue
-        patience_s = work.patience_s(by_subject[subject]) if subject in by_subject else 0.0
-        if subject.partition("/")[2] in unseen_topics:
+        patience_s = work.patience_s(found[subject]) if subject in found else 0.0
+        if subject.partition("/")[2] in unseen_kinds:
             patience_s = OVERRUN_S
         delays_s[subject] = max(FIRING_AFTER_S, patience_s)
     for subject in reported:

@@ -76,7 +76,8 @@ def key_findings(state: ClusterState) -> Iterator[Finding]:
             services[doubt].append(service.spec.name)
     for doubt, names in services.items():
         text = f"{name_some(sorted(names), _MAX_NAMED)}: {doubt.text}"
-        yield finding("note", "volumes", None, text, doubt.remedy)
+        found = finding("note", "volumes.failover-doubt", None, text, doubt.remedy)
+        yield found.about(services=names)
 
 
 def _cost(state: ClusterState, name: str, failover: Failover) -> Cost:
@@ -98,14 +99,16 @@ def _cost_finding(costs: Sequence[Cost]) -> Finding:
     failover = costs[0].failover
     node = failover.node_name
     since = exact_time(min(cost.failover.taken_at for cost in costs))
-    volumes = name_some([cost.volume for cost in costs], _MAX_NAMED)
+    names = tuple(cost.volume for cost in costs)
+    volumes = name_some(names, _MAX_NAMED)
     text = f"writes from {since} to {exact_time(failover.at)} are missing in {volumes}"
-    topic = f"failover from {failover.node_id} at {failover.at}"
+    key = f"{failover.node_id} at {failover.at}"
     asides = [cost.aside for cost in costs if cost.aside]
     if not asides:
         text += f" after a failover, and were on {node}; that node was removed"
         remedy = "if its disk can still be read, they are in Docker's volumes there"
-        return replace(finding("note", "volumes", None, text, remedy, topic), affects_visitors=True)
+        note = finding("note", "volumes.failover", None, text, remedy).about(volumes=names, key=key)
+        return replace(note, affects_visitors=True)
     text += f" after a failover, and are on {node}; "
     is_awaited = any(cost.is_awaited for cost in costs)
     text += "it sets them aside when it is back, in " if is_awaited else "they were set aside in "
@@ -116,7 +119,8 @@ def _cost_finding(costs: Sequence[Cost]) -> Finding:
     )
     if is_awaited:
         remedy = f"bring {node} back, and keep its disk until then; {remedy}"
-    return finding("warning", "volumes", None, text + ", ".join(asides), remedy, topic)
+    text += ", ".join(asides)
+    return finding("warning", "volumes.failover", None, text, remedy).about(volumes=names, key=key)
 
 
 def _doubts(state: ClusterState, spec: ServiceSpec) -> Iterator[_Doubt]:

@@ -37,6 +37,7 @@ from cluster.features.backups.rules.pins import pins_of_backup
 from cluster.features.backups.rules.restore_tests import LATE_NS, next_restore_test
 from cluster.features.backups.rules.retention import room_warnings
 from cluster.features.backups.rules.shrinking import (
+    VolumeWarning,
     offsite_shrink_warning,
     restore_advice,
     shrink_warning,
@@ -48,7 +49,7 @@ from cluster.locality.restored import doubt_about, unreported_nodes, way_to_repo
 from cluster.locality.storage import storage_map
 from cluster.locality.vanished import may_begin_empty
 from cluster.model.ids import NodeId
-from cluster.model.messages.diagnosis import Finding, Severity, finding
+from cluster.model.messages.diagnosis import Code, Finding, Severity, finding
 from cluster.model.nodes.node import Node
 from cluster.model.services.cron import time_text
 from cluster.model.tasks.task_state import TaskState
@@ -82,21 +83,20 @@ def backup_findings(
         trouble = health.trouble(now)
         if trouble and not health.is_alone:
             yield _trouble_finding(state, health, trouble, delay_of(name), now)
-        for warning in (shrink_warning(state, health.group, name), lacked_room.get(name)):
-            if warning is not None:
-                text = f"volume {name} {warning.problem}"
-                yield finding("warning", "volumes", health.home, text, warning.remedy)
+        if warning := shrink_warning(state, health.group, name):
+            yield _of_warning(state, "volumes.shrunk", name, warning)
+        if warning := lacked_room.get(name):
+            yield _of_warning(state, "volumes.no-room", name, warning)
         relayed |= {kept.node.id: kept.node for kept in health.sets if kept.backups[0].is_relayed}
     for node in relayed.values():
         text = "backups of volumes reach this node through the leader"
         remedy = f"open TCP port {LINK_PORT} between all nodes"
-        yield finding("warning", "volumes", node, text, remedy)
+        yield finding("warning", "volumes.relayed", node, text, remedy)
     on_nodes = backed_up_names(state)
     for status in offsite_statuses(state, now):
         warning = offsite_shrink_warning(state, status.name, status.saved, now)
         if warning is not None and status.name not in on_nodes:
-            text = f"volume {status.name} {warning.problem}"
-            yield finding("warning", "volumes", homes_of(state)[status.name], text, warning.remedy)
+            yield _of_warning(state, "volumes.shrunk", status.name, warning)
         is_repetition = status.reason == PAUSED and status.name != CLUSTER  # one finding says so
         if status.trouble and not is_repetition:
             yield _offsite_finding(status, delay_of(status.name, is_offsite=True), now)
@@ -120,15 +120,23 @@ def restore_test_findings(
         severity: Severity
         if last is not None and last.error:
             severity = "error"
-            text = f"its restore test of {time_text(last.at)} failed: {last.error}"
+            cause = f"its restore test of {time_text(last.at)} failed: {last.error}"
             remedy = f"fix the cause, then: stack backup verify {name}"
         elif 0 < due_at < now - LATE_NS:
             severity = "warning"
-            text = f"its restore test of {time_text(due_at)} has not taken place"
+            cause = f"its restore test of {time_text(due_at)} has not taken place"
             remedy = delay_of(name) or f"see why: stack backup verify {name}"
         else:
             continue
-        yield finding(severity, "volumes", home, f"volume {name}: {text}", remedy, f"test {name}")
+        text = f"volume {name}: {cause}"
+        found = finding(severity, "volumes.test", home, text, remedy)
+        yield found.about(volumes=[name], cause=cause)
+
+
+def _of_warning(state: ClusterState, code: Code, name: str, warning: VolumeWarning) -> Finding:
+    text = f"volume {name} {warning.problem}"
+    found = finding("warning", code, homes_of(state)[name], text, warning.remedy)
+    return found.about(volumes=[name])
 
 
 def _trouble_finding(
@@ -139,7 +147,7 @@ def _trouble_finding(
     It is an error if even the newest backup is too old, or if there is none and a run has failed.
     A lack of room is one at once, as it does not end by itself.
     """
-    text = f"volume {health.name} {trouble}"
+    text = trouble
     source = state.node(health.home.node_id)
     uses_own_node = health.own_sets or health.group.members[health.name].policy.before_deploy
     if uses_own_node and not health.sets and source and is_alone(state, health.group, source):
@@ -153,9 +161,16 @@ def _trouble_finding(
     else:
         is_error = bool(health.home.backup_error)
     severity: Severity = "error" if is_error else "warning"
-    return finding(
-        severity, "volumes", health.home, text, _remedy(state, health, delay), health.name
-    )
+    return _of_backups(severity, health, text, _remedy(state, health, delay))
+
+
+def _of_backups(severity: Severity, health: Health, text: str, remedy: str) -> Finding:
+    """Return the one finding about a volume's backups on nodes; `text` follows its name."""
+    cause = f"{text}: {remedy}"
+    text = f"volume {health.name} {text}"
+    found = finding(severity, "volumes.backups", health.home, text, remedy)
+    keepers = [kept.node.shown_name for kept in health.sets[:1]]
+    return found.about(volumes=[health.name], nodes=keepers, cause=cause)
 
 
 def _without_other_node(state: ClusterState, alone: Sequence[Health]) -> Iterator[Finding]:
@@ -165,16 +180,17 @@ def _without_other_node(state: ClusterState, alone: Sequence[Health]) -> Iterato
         names = name_some((plain_name(state, health.name) for health in bare), MOST_NAMED)
         text = f"no backup would survive the loss of this node: {names}"
         remedy = "add a node, or set a destination with `stack backup offsite set`"
-        yield finding("note", "volumes", None, text, remedy)
+        found = finding("note", "volumes.one-node", None, text, remedy)
+        yield found.about(volumes=[one.name for one in bare])
         return
     for health in bare:
-        text = f"volume {health.name} has no backup, as no other node may keep one"
+        text = "has no backup, as no other node may keep one"
         remedy = (
             "default backups go to a node that meets the service's constraints, and only to a"
             " manager if those name one host: add such a node, set a destination with"
             " `stack backup offsite set`, or write `backups: 1` or `backups: 0` in its x-stack"
         )
-        yield finding("warning", "volumes", health.home, text, remedy, health.name)
+        yield _of_backups("warning", health, text, remedy)
 
 
 def _alone_finding(health: Health, text: str, source: Node) -> Finding:
@@ -185,7 +201,7 @@ def _alone_finding(health: Health, text: str, source: Node) -> Finding:
         remedy += ", or add `offsite: true` to the volume's x-stack"
         severity = "error"
     text += f": no backup on a node would survive the loss of {source.shown_name}"
-    return finding(severity, "volumes", health.home, text, remedy, health.name)
+    return _of_backups(severity, health, text, remedy)
 
 
 def _remedy(state: ClusterState, health: Health, delay: str) -> str:
@@ -207,7 +223,6 @@ def _remedy(state: ClusterState, health: Health, delay: str) -> str:
 
 
 def _offsite_finding(status: OffsiteStatus, delay: str, now: Timestamp) -> Finding:
-    subject = "the cluster" if status.name == CLUSTER else f"volume {status.name}"
     is_too_old = now - status.saved.at > status.max_age_ns
     is_error = (is_too_old and status.reason != PAUSED) or status.trouble == NO_ROOM_TO_UPLOAD
     severity: Severity = "error" if is_error else "warning"
@@ -215,7 +230,11 @@ def _offsite_finding(status: OffsiteStatus, delay: str, now: Timestamp) -> Findi
         remedy = delay or "wait for it, or raise x-stack.every"
     else:
         remedy = "; ".join(filter(None, (status.reason, delay))) or "wait until it has arrived"
-    return finding(severity, "volumes", None, f"{subject} {status.trouble}", remedy, subject)
+    if status.name == CLUSTER:
+        return finding(severity, "volumes.state", None, f"the cluster {status.trouble}", remedy)
+    text = f"volume {status.name} {status.trouble}"
+    found = finding(severity, "volumes.offsite", None, text, remedy)
+    return found.about(volumes=[status.name], cause=f"{status.trouble}: {remedy}")
 
 
 def _setback_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
@@ -250,7 +269,8 @@ def _setback_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
             # Nothing ends the finding of a snapshot early, and a new disk is often meant.
             may_be_meant = setback.is_other_directory and saved_of(state, name).size_bytes
             severity: Severity = "note" if backup is None and may_be_meant else "warning"
-            yield finding(severity, "volumes", home, text, remedy, f"setback {name} {setback.at}")
+            found = finding(severity, "volumes.setback", home, text, remedy)
+            yield found.about(volumes=[name], key=f"{name} {setback.at}")
 
 
 def volume_findings(state: ClusterState) -> Iterator[Finding]:
@@ -270,18 +290,20 @@ def volume_findings(state: ClusterState) -> Iterator[Finding]:
         if name not in needed or home.may_create or home.is_awaited or doubt_about(state, name):
             continue
         if node is None:
-            text = f"volume {name} was on this node, which was removed from the cluster"
+            cause = "was on this node, which was removed from the cluster"
         elif may_begin_empty(state, name, home):
             continue
         elif node.volumes is not None and all(volume.name != name for volume in node.volumes):
-            text = f"volume {name} is missing, and its services wait for it"
+            cause = "is missing, and its services wait for it"
         else:
             continue
         if source_of(state, name, known) is not None:
             continue  # `offers` has one finding for all such volumes of a stack
         load = f"stack volume load {name} -i FILE --node NODE"
         remedy = f"{load}, or start empty: stack volume use {name} NODE"
-        yield finding("error", "volumes", home, text, remedy)
+        text = f"volume {name} {cause}"
+        found = finding("error", "volumes.missing", home, text, remedy)
+        yield found.about(volumes=[name], cause=cause)
 
 
 def restored_findings(state: ClusterState) -> Iterator[Finding]:
@@ -290,10 +312,11 @@ def restored_findings(state: ClusterState) -> Iterator[Finding]:
     for name in (name for group in storage_map(state).groups for name in group.volumes):
         doubt = doubt_about(state, name)
         if doubt and not doubt.is_brief:
-            yield finding("error", "volumes", None, doubt.problem, doubt.remedy)
+            found = finding("error", "volumes.in-doubt", None, doubt.problem, doubt.remedy)
+            yield found.about(volumes=[name])
     if missing and storage_map(state).groups:
         text = "no service starts on a new volume until all nodes of the backup have reported"
-        yield finding("warning", "volumes", None, text, way_to_reports(state, missing))
+        yield finding("warning", "volumes.unreported", None, text, way_to_reports(state, missing))
     yield from _interrupted(state)
 
 
@@ -313,4 +336,5 @@ def _interrupted(state: ClusterState) -> Iterator[Finding]:
                 " restart policy lets it run only once: services that wait for it do not start"
             )
             remedy = f"to run it again: stack service update --force {name}"
-            yield finding("warning", "services", None, text, remedy)
+            found = finding("warning", "services.interrupted", None, text, remedy)
+            yield found.about(services=[name])

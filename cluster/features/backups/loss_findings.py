@@ -26,7 +26,7 @@ from cluster.locality.old_copies import is_old_copy
 from cluster.locality.renewal import is_dispensable
 from cluster.locality.storage import Storage, storage_map
 from cluster.model.ids import NodeId
-from cluster.model.messages.diagnosis import Finding, finding
+from cluster.model.messages.diagnosis import Finding, Severity, finding
 from cluster.model.nodes.node import Node
 from cluster.model.services.cron import time_text
 from cluster.model.tasks.volume_mounts import mounts_of
@@ -38,7 +38,6 @@ from stack.engine_api.host_paths import normal_path
 from stack.engine_api.wording import name_some
 
 MOST_NAMED: Final = 5  # in one finding; the others are counted
-_TOPIC_CHARACTERS: Final = 200  # alerts store the topic of each open problem
 
 
 def loss_findings(state: ClusterState, needed: Set[str]) -> Iterator[Finding]:
@@ -47,12 +46,9 @@ def loss_findings(state: ClusterState, needed: Set[str]) -> Iterator[Finding]:
     found = obstacles(state)
     for obstacle in found:
         if obstacle.owner in relying:
-            topic = f"return of {obstacle.owner} without {obstacle.name}"[:_TOPIC_CHARACTERS]
-            yield finding(
-                "warning", "volumes", obstacle.node, obstacle.text, obstacle.remedy, topic
-            )
+            yield _of_obstacle(state, "warning", obstacle)
     yield from _without_backups(state, needed, relying)
-    yield from _notes([obstacle for obstacle in found if obstacle.owner not in relying])
+    yield from _notes(state, [obstacle for obstacle in found if obstacle.owner not in relying])
     yield from _unbound_anonymous(state)
 
 
@@ -82,7 +78,8 @@ def left_findings(state: ClusterState) -> Iterator[Finding]:
                 "services went on without data that is on this node:"
                 f" {name_some(sorted(names), MOST_NAMED)}"
             )
-            yield finding("note", "volumes", node, text, "it is set aside when the node is back")
+            remedy = "it is set aside when the node is back"
+            yield finding("note", "volumes.left", node, text, remedy)
 
 
 def _without_backups(state: ClusterState, needed: Set[str], warned: Set[str]) -> Iterator[Finding]:
@@ -100,18 +97,18 @@ def _without_backups(state: ClusterState, needed: Set[str], warned: Set[str]) ->
             "deploy or update it once with `stack` 0.8.0 or newer, which restarts nothing; write"
             " `backups: 0` in the x-stack of each volume that needs none"
         )
-        topic = f"default backups of {owner}"[:_TOPIC_CHARACTERS]
-        yield finding("warning", "volumes", None, text, remedy, topic)
+        found = finding("warning", "volumes.no-default", None, text, remedy)
+        yield found.about(services=_services_of(state, owner), key=owner)
 
 
-def _notes(found: Sequence[Obstacle]) -> Iterator[Finding]:
+def _notes(state: ClusterState, found: Sequence[Obstacle]) -> Iterator[Finding]:
     """Yield one note for each kind of obstacle.
 
     The paths of projects get a note each, because their remedy works on one stack at a time.
     """
     for obstacle in found:
         if obstacle.kind == "project path":
-            yield finding("note", "volumes", obstacle.node, obstacle.text, obstacle.remedy)
+            yield _of_obstacle(state, "note", obstacle)
     headlines = {
         "host path": "bind mounts have no backups, and their services wait if their node is lost",
         "constraints": "services have constraints that only one node meets, and wait if it is lost",
@@ -120,7 +117,17 @@ def _notes(found: Sequence[Obstacle]) -> Iterator[Finding]:
         if of_kind := [obstacle for obstacle in found if obstacle.kind == kind]:
             places = (f"{obstacle.name} on {obstacle.node.shown_name}" for obstacle in of_kind)
             text = f"{headline}: {name_some(dict.fromkeys(places), MOST_NAMED)}"
-            yield finding("note", "volumes", None, text, of_kind[0].remedy)
+            yield finding("note", "volumes.bound", None, text, of_kind[0].remedy).about(key=kind)
+
+
+def _of_obstacle(state: ClusterState, severity: Severity, obstacle: Obstacle) -> Finding:
+    key = f"{obstacle.owner} without {obstacle.name}"
+    found = finding(severity, "volumes.no-return", obstacle.node, obstacle.text, obstacle.remedy)
+    return found.about(services=_services_of(state, obstacle.owner), key=key, cause=obstacle.reason)
+
+
+def _services_of(state: ClusterState, owner: str) -> tuple[str, ...]:
+    return tuple(sorted(one.spec.name for one in state.services if owner_name(one) == owner))
 
 
 def _unbound_anonymous(state: ClusterState) -> Iterator[Finding]:
@@ -145,13 +152,14 @@ def _unbound_anonymous(state: ClusterState) -> Iterator[Finding]:
             f"services would start without their anonymous volumes if their node is lost: {names}"
         )
         remedy = "if the data matters, mount a named volume there"
-        yield finding("note", "volumes", None, text, remedy)
+        yield finding("note", "volumes.anonymous", None, text, remedy)
 
 
 def _not_aside(node: Node, volume: NodeVolume) -> Finding:
     text = f"volume {volume.name} is used on another node by now, and is not set aside here yet"
     remedy = "stop the containers that use it there, or see the leader's log"
-    return finding("warning", "volumes", node, text, remedy)
+    found = finding("warning", "volumes.not-aside", node, text, remedy)
+    return found.about(volumes=[volume.name], cause="in use")
 
 
 def _aside(
@@ -166,7 +174,8 @@ def _aside(
         if until := kept_until(volume.labels):
             text = f"volume {volume.name} keeps what a restore replaced, until {time_text(until)}"
             remedy = f"to free its room now: stack volume rm {volume.name}"
-            yield finding("note", "volumes", node, text, remedy)
+            found = finding("note", "volumes.replaced", node, text, remedy)
+            yield found.about(volumes=[volume.name], cause=time_text(until))
             continue
         if former in anonymous:
             of_anonymous.append(f"{anonymous[former]} in {volume.name}")
@@ -179,12 +188,12 @@ def _aside(
         if volume.directory:
             text += f"; its files are still in {volume.directory}"
             remedy = f"`stack volume rm {volume.name}` forgets it, and leaves the files there"
-        yield finding("warning", "volumes", node, text, remedy)
+        yield finding("warning", "volumes.aside", node, text, remedy).about(volumes=[volume.name])
     if of_anonymous:
         names = name_some(sorted(of_anonymous), MOST_NAMED)
         text = f"anonymous volumes were set aside when their services left this node: {names}"
         remedy = "save what you need with `stack volume save`, then remove them: stack volume rm"
-        yield finding("warning", "volumes", node, text, remedy)
+        yield finding("warning", "volumes.anonymous-aside", node, text, remedy)
 
 
 def _left_places(state: ClusterState) -> set[tuple[str, NodeId]]:

@@ -31,7 +31,8 @@ def restore_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
     yield from _partial_failovers(state, now)
     if offsite_of(state) is not None:
         for stack, text in forgotten_warnings(state).items():
-            yield finding("warning", "volumes", None, text, OFFSITE_ADVICE, f"off-site of {stack}")
+            found = finding("warning", "volumes.not-offsite", None, text, OFFSITE_ADVICE)
+            yield found.about(stack=stack)
         yield from _offsite_tests(state, now)
 
 
@@ -41,7 +42,8 @@ def _unfinished(state: ClusterState) -> Iterator[Finding]:
         if exchange.is_decided and node is not None:
             text = f"the restore of volume {exchange.volume} is unfinished, and its services wait"
             remedy = "it is retried: stop other containers that use it, or see the leader's log"
-            yield finding("warning", "volumes", node, text, remedy)
+            found = finding("warning", "volumes.unfinished", node, text, remedy)
+            yield found.about(volumes=[exchange.volume], cause="in use")
 
 
 def _partial_failovers(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
@@ -66,7 +68,8 @@ def _partial_failovers(state: ClusterState, now: Timestamp) -> Iterator[Finding]
                 f" {', '.join(others)} is of another moment"
             )
             remedy = "check that they still match, as rows may name files that are missing"
-            yield finding("warning", "volumes", homes[name], text, remedy, f"failover of {name}")
+            found = finding("warning", "volumes.partial-failover", homes[name], text, remedy)
+            yield found.about(volumes=[name, *others])
 
 
 def _have_common_moment(origin: VolumeBackup, other: VolumeBackup | None) -> bool:
@@ -79,10 +82,11 @@ def _offsite_tests(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
         last = the_offsite(state).saved.get(name, Saved()).restore_test
         command = f"stack backup verify --offsite {name}"
         subject = f"volume {name}: the restore test of its off-site backup"
-        topic = f"off-site test {name}"
         if last is not None and last.error:
             text = f"{subject} failed at {time_text(last.at)}: {last.error}"
-            yield finding("error", "volumes", None, text, f"fix the cause, then: {command}", topic)
+            remedy = f"fix the cause, then: {command}"
+            yield finding("error", "volumes.offsite-test", None, text, remedy).about(volumes=[name])
         elif 0 < next_offsite_test(state, group, now) < now - LATE_NS:
             text = f"{subject} has not taken place"
-            yield finding("warning", "volumes", None, text, f"see why: {command}", topic)
+            found = finding("warning", "volumes.offsite-test", None, text, f"see why: {command}")
+            yield found.about(volumes=[name])

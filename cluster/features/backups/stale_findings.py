@@ -21,7 +21,7 @@ from cluster.features.backups.rules.shrinking import has_shrunk
 from cluster.features.backups.rules.thinning import DAY_NS
 from cluster.locality.homes import homes_of
 from cluster.locality.restored import doubt_about
-from cluster.model.messages.diagnosis import Finding, finding
+from cluster.model.messages.diagnosis import Finding, Severity, finding
 from cluster.model.nodes.node import Node
 from cluster.model.units import Timestamp
 from cluster.model.volumes.volume import VolumeBackup
@@ -61,7 +61,9 @@ def stale_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
             )
             is_old = now - backup.taken_at >= STALE_DAYS * DAY_NS
             is_settled = name in backed_up and (is_old or backup.is_extra)
-            yield finding("note" if is_settled else "warning", "volumes", node, text, remedy)
+            severity: Severity = "note" if is_settled else "warning"
+            problem = finding(severity, "volumes.stale", node, text, remedy)
+            yield problem.about(volumes=[name])
 
 
 def _are_superseded(state: ClusterState, name: str, stale: Sequence[VolumeBackup]) -> bool:

@@ -17,7 +17,9 @@ def schedule_findings(state: ClusterState) -> Iterator[Finding]:
         if found := _of_service(state, service):
             severity, text, remedy = found
             name = service.spec.name
-            yield finding(severity, "schedules", None, f"service {name}: {text}", remedy, name)
+            text = f"service {name}: {text}"
+            problem = finding(severity, "schedules.failing", None, text, remedy)
+            yield problem.about(services=[name])
 
 
 def _of_service(state: ClusterState, service: Service) -> tuple[Severity, str, str] | None:

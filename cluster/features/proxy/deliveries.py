@@ -71,7 +71,7 @@ class Deliveries:
             text = f"the reverse proxy serves outdated domains, passwords or certificates: {cause}"
             remedy = f"replace its replicas with 'stack service update --force {SERVICE}'"
             node = state.node(task.node_id)
-            found.append(finding("error", "services", node, text, remedy, "files of the proxy"))
+            found.append(finding("error", "services.proxy-files", node, text, remedy))
         return found
 
 

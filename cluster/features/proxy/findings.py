@@ -39,11 +39,9 @@ def proxy_findings(state: ClusterState, now: Timestamp) -> list[Finding]:
 def _release_findings(state: ClusterState) -> Iterator[Finding]:
     """Yield a finding if the proxy must be replaced, which an upgrade does not do."""
     if has_incompatible_proxy(state):
-        yield finding(
-            "error", "services", None, INCOMPATIBLE, REPLACE_PROXY, "incompatible reverse proxy"
-        )
+        yield finding("error", "services.proxy-incompatible", None, INCOMPATIBLE, REPLACE_PROXY)
     elif has_outdated_proxy(state):
-        yield finding("warning", "services", None, OUTDATED, UP_AGAIN, "outdated reverse proxy")
+        yield finding("warning", "services.proxy-outdated", None, OUTDATED, UP_AGAIN)
 
 
 def _replica_findings(state: ClusterState) -> Iterator[Finding]:
@@ -55,7 +53,7 @@ def _replica_findings(state: ClusterState) -> Iterator[Finding]:
     constraints = placement.constraints if placement else ()
     if possible_replicas(state, constraints or (ON_MANAGERS,)) > 1:
         text = "the reverse proxy has one replica, so all domains depend on one node"
-        yield finding("warning", "services", None, text, UP_AGAIN, "reverse proxy")
+        yield finding("warning", "services.proxy-alone", None, text, UP_AGAIN)
 
 
 def _port_findings(state: ClusterState) -> Iterator[Finding]:
@@ -63,9 +61,7 @@ def _port_findings(state: ClusterState) -> Iterator[Finding]:
     for port in lacking_ports(state):
         text = f"the reverse proxy waits for port {port}, which another service publishes"
         remedy = f"replace that service's port by a domain: {HAND_OVER}"
-        yield finding(
-            "warning", "services", None, text, remedy, f"port {port} of the reverse proxy"
-        )
+        yield finding("warning", "services.proxy-port", None, text, remedy).about(key=str(port))
 
 
 def _certificate_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
@@ -90,4 +86,5 @@ def _certificate_finding(name: str, status: DomainStatus, now: Timestamp) -> Fin
             text = f"domain {name} has a certificate that expired at {time_text(expires_at)}"
     if status.error:
         text += f": {status.error}"
-    return finding(severity, "certificates", None, text, "see 'stack proxy status'", name)
+    found = finding(severity, "certificates.domain", None, text, "see 'stack proxy status'")
+    return found.about(domains=[name], key=name)

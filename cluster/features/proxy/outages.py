@@ -44,14 +44,14 @@ class DomainProblem(NamedTuple):
 def outage_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
     """Yield the findings; a start or a preview gives a warning, and any other outage an error."""
     by_service: dict[ServiceId, list[HttpRoute]] = {}
-    expected: dict[str, bool] = {}  # whether each address belongs to a preview
+    expected = set()
     for service, route, holder in claimed_routes(state):
         if holder is service and (route.redirect or not service.spec.is_stopped):
-            expected[route.address] = _is_of_preview(state, service)
+            expected.add(route.address)
             if not route.redirect:
                 by_service.setdefault(service.id, []).append(route)
-    if expected:  # alerts leave out a finding that names only previews, so those come last
-        yield from _of_proxy(state, sorted(expected, key=lambda one: (expected[one], one)))
+    if expected:
+        yield from _of_proxy(state, sorted(expected))
     if proxy_service(state) is None:
         return
     for service in filter(None, map(state.service, by_service)):
@@ -104,11 +104,13 @@ def _of_proxy(state: ClusterState, addresses: Sequence[str]) -> Iterator[Finding
     proxy = proxy_service(state)
     if proxy is None or proxy.spec.is_stopped:
         text = f"{_no_answer(addresses)}, as the reverse proxy is not started"
-        yield finding("warning", "services", None, text, "stack proxy up", "all domains")
+        found = finding("warning", "services.proxy-down", None, text, "stack proxy up")
+        yield found.about(domains=addresses)
     elif not _serves(state, proxy):
         text = f"{_no_answer(addresses)}, as the reverse proxy has no healthy task"
         severity: Severity = "warning" if is_starting(state, proxy) else "error"
-        yield finding(severity, "services", None, text, f"stack ps {STACK}", "all domains")
+        found = finding(severity, "services.proxy-down", None, text, f"stack ps {STACK}")
+        yield found.about(domains=addresses)
 
 
 def _of_service(
@@ -123,11 +125,12 @@ def _of_service(
     for number, (problem, addresses) in enumerate(groups.items()):
         effect = _no_answer(addresses) if problem.is_silent else f"{_named(addresses)} may fail"
         text = f"{effect}, as service {name} {problem.reason}"
-        topic = f"domain {addresses[0]}" if number else f"domains of {name}"
+        key = addresses[0] if number else name
         severity = problem.severity
         if severity == "error" and _is_of_preview(state, service):
             severity = "warning"
-        found = finding(severity, "services", None, text, problem.remedy, topic)
+        found = finding(severity, "services.domains", None, text, problem.remedy)
+        found = found.about(services=[name], domains=addresses, key=key)
         yield replace(found, affects_visitors=severity == "note")
 
 

@@ -70,7 +70,7 @@ def memory_findings(
         text = f"is short of memory: {free} of {format_size(used.memory_total_bytes)} are free"
         if largest := _largest_services(state, memory.sample):
             text += f"; its largest services use {largest}"
-        yield replace(finding("note", "memory", node, text, _REMEDY), affects_visitors=True)
+        yield replace(finding("note", "memory.low", node, text, _REMEDY), affects_visitors=True)
 
 
 def _largest_services(state: ClusterState, sample: UsageSample) -> str:

@@ -5,9 +5,11 @@ derives findings from their reports.
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from enum import StrEnum
 from typing import Final, Literal
+
+from msgspec.structs import replace
 
 from cluster.model.ids import NodeId
 from cluster.model.networks.network_view import DEFAULT_DATA_PORT, PeerNode
@@ -16,7 +18,8 @@ from cluster.model.spec_struct import ObjectStruct
 from cluster.model.units import Timestamp
 from cluster.model.volumes.volume import VolumeHome
 
-_TOPIC_CHARACTERS: Final = 200  # of a headline, which suffice to tell problems apart
+MAX_KEY_CHARS: Final = 200  # alerts store the key of each open problem
+_OF_CONDITION: Final = "/services"  # begins the subject of a finding about a service's condition
 
 PROBE_S: Final = 5.0
 """For so long a node sends probes to other nodes, and answers theirs."""
@@ -181,12 +184,41 @@ LEFTOVER: Final = "leftover"
 """The label of a finding about something that nothing uses any more; see `headline`."""
 
 
-LOST_DATA: Final = "lost data of "
-"""Begins the topic of a finding whose remedy begins with the command that restores lost volumes."""
+Code = Literal[
+    "alerts.unreachable", "certificates.domain", "certificates.end", "certificates.root",
+    "clock.skew", "clock.wrong", "data_port.closed", "data_port.families", "deployments.service",
+    "deployments.stack", "disk.asides", "disk.filling", "disk.full", "encryption.excluded",
+    "encryption.plain", "encryption.private", "encryption.public", "engine.failing",
+    "engine.large-log", "engine.mapped-address", "engine.open-files", "engine.registry",
+    "engine.release", "engine.slow", "firewall.bypassed", "firewall.rules", "leftovers.unused",
+    "logins.refused", "manager_port.closed", "managers.absent", "managers.lag", "managers.locked",
+    "managers.no-leader", "managers.split", "memory.low", "mtu.loss", "mtu.unequal",
+    "networks.broken", "networks.internal-names", "networks.port", "nodes.down", "nodes.flapping",
+    "nodes.left", "nodes.silence", "nodes.slow", "nodes.unpromoted", "nodes.unreported",
+    "not_tested.slow", "packet_loss.path", "quorum.few-managers", "quorum.lone-state", "reboot.due",
+    "reboot.unfinished", "schedules.failing", "services.crowded", "services.domains",
+    "services.front", "services.interrupted", "services.lost-data", "services.proxy-alone",
+    "services.proxy-down", "services.proxy-files", "services.proxy-incompatible",
+    "services.proxy-outdated", "services.proxy-port", "stack-netd.absent", "stack-netd.restart",
+    "stack-netd.slow", "subnets.overlap", "tokens.end", "versions.behind", "versions.build",
+    "volume_port.closed", "volumes.anonymous", "volumes.anonymous-aside", "volumes.aside",
+    "volumes.backups", "volumes.bound", "volumes.failover", "volumes.failover-doubt",
+    "volumes.in-doubt", "volumes.left", "volumes.missing", "volumes.no-default",
+    "volumes.no-return", "volumes.no-room", "volumes.not-aside", "volumes.not-offsite",
+    "volumes.offsite", "volumes.offsite-test", "volumes.one-node", "volumes.options",
+    "volumes.partial-failover", "volumes.pause", "volumes.relayed", "volumes.replaced",
+    "volumes.rollback", "volumes.setback", "volumes.shrunk", "volumes.split", "volumes.spread",
+    "volumes.sqlite", "volumes.stale", "volumes.state", "volumes.test", "volumes.two-places",
+    "volumes.unfinished", "volumes.unlisted", "volumes.unreported", "volumes.writers",
+]  # fmt: skip
+"""The kinds of findings, as CHECK.NAME with "_" for a space. Programs rely on them."""
 
 
 class Finding(ObjectStruct, frozen=True, gc=False):
-    """A problem: where, what, and what to do about it; `node` is "" if it is on no node."""
+    """A problem: where, what, and what to do about it; `node` is "" if it is on no node.
+
+    Programs decide by the `code` and by the *objects*, which are the members after it.
+    """
 
     severity: Severity
     check: str
@@ -194,17 +226,45 @@ class Finding(ObjectStruct, frozen=True, gc=False):
     node: str
     text: str
     remedy: str = ""
-    subject: str = ""  # NODE_ID/CHECK/TOPIC; the same as long as the problem lasts
+    subject: str = ""  # NODE_ID/CHECK/NAME[/KEY]; the same as long as the problem lasts
     affects_visitors: bool = False  # of a note: it fails no command, but causes an alert
+    cause: str = ""  # volumes with one code and one cause share a row
+    code: str = ""
+    stack: str = ""  # the doctor adds it if the other objects belong to one
+    services: tuple[str, ...] = ()
+    volumes: tuple[str, ...] = ()
+    domains: tuple[str, ...] = ()
+    nodes: tuple[str, ...] = ()  # the names of further nodes, such as the other end of a path
+
+    def about(
+        self,
+        *,
+        stack: str = "",
+        services: Collection[str] = (),
+        volumes: Collection[str] = (),
+        domains: Collection[str] = (),
+        nodes: Collection[str] = (),
+        key: str = "",
+        cause: str = "",
+    ) -> Finding:
+        """Return the result of `finding` with its objects.
+
+        The `key` tells problems with one code and one node apart. By default it is the stack, or
+        else the first service and the first volume.
+        """
+        found = replace(self, stack=stack, services=tuple(services), volumes=tuple(volumes))
+        found = replace(found, domains=tuple(domains), nodes=tuple(nodes), cause=cause)
+        if self.subject == _OF_CONDITION:
+            key = found.services[0]
+        key = key or stack or " ".join((*found.services[:1], *found.volumes[:1]))
+        return replace(found, subject=f"{self.subject}/{key[:MAX_KEY_CHARS]}") if key else found
 
 
-def finding(
-    severity: Severity, check: str, node: _Place, text: str, remedy: str, topic: str = ""
-) -> Finding:
+def finding(severity: Severity, code: Code, node: _Place, text: str, remedy: str) -> Finding:
     """Return a problem of a node, of the node that has a volume, or of none.
 
-    The `topic` identifies the problem over time. By default it is the `headline` of the text
-    without numbers, so pass a topic if other words of the headline can change.
+    A code without a check is the reason of a service's condition. The service alone identifies
+    that problem, as its next task may fail on another node or for another reason.
     """
     node_id = NodeId("")
     name = ""
@@ -214,15 +274,16 @@ def finding(
     elif node is not None:
         node_id = node.node_id
         name = node.node_name
-    topic = topic or re.sub(r" [\d.]+ ", " ", headline(text))[:_TOPIC_CHARACTERS]
-    return Finding(severity, check, node_id, name, text, remedy, f"{node_id}/{check}/{topic}")
+    check, _, kind = code.replace("_", " ").rpartition(".")
+    subject = f"{node_id}/{check}/{kind}" if check else _OF_CONDITION
+    return Finding(severity, check or "services", node_id, name, text, remedy, subject, code=code)
 
 
 def headline(text: str) -> str:
     """Return a finding's text without the cause, which may quote the output of a container.
 
-    Whatever its words, a text has the form ``[LABEL: ]SUMMARY[: CAUSE][; MORE]``. A label is
-    `LEFTOVER`, or the kind and name of a service or volume.
+    It shortens the line of an alert. Whatever its words, a text has the form
+    ``[LABEL: ]SUMMARY[: CAUSE][; MORE]``. A label is `LEFTOVER`, or a service or a volume.
     """
     first, *rest = text.partition("; ")[0].split(": ")
     is_label = first == LEFTOVER or re.fullmatch(r"(service|volume) \S+", first)

@@ -43,14 +43,13 @@ export function DoctorButton({ title = "Look for problems" }) {
 }
 
 export function Findings({ findings, at, good }) {
-  const sorted = [...findings].sort((one, other) => rank(one) - rank(other));
   const aside = html`<span class="muted small"><${Ago} time=${at} /></span>`;
-  if (!sorted.length) {
+  if (!findings.length) {
     return html`<${Card}><p class="all-good"><${StateDot} state="ready" label=${good} /> ${aside}</p></${Card}>`;
   }
   return html`<${Card} title="Findings" aside=${aside}>
     <ul class="findings rows">
-      ${sorted.map(
+      ${findings.map(
         (one) => html`<li key=${`${one.Check} ${one.Node} ${one.Text}`}>
           <p><${StateDot} state=${one.Severity} /> <b>${one.Node || "Cluster"}</b> <span class="muted">${one.Check}</span></p>
           <p>${one.Text}</p>
@@ -60,5 +59,3 @@ export function Findings({ findings, at, good }) {
     </ul>
   </${Card}>`;
 }
-
-const rank = ({ Severity }) => ["error", "warning", "note"].indexOf(Severity);

@@ -410,4 +410,4 @@ def interrupted_findings(state: ClusterState, now: Timestamp) -> Iterator[Findin
             f"finish it with `{data_rollback_command(stack.name, 0)}`, or keep the data as it is"
             f" with `stack rollback {stack.name} {begun.left_revision}`"
         )
-        yield finding("error", "volumes", None, text, remedy, stack.name)
+        yield finding("error", "volumes.rollback", None, text, remedy).about(stack=stack.name)

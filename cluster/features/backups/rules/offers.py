@@ -32,7 +32,7 @@ from cluster.locality.homes import home_node, homes_of
 from cluster.locality.place import DAY_NS, Offer
 from cluster.locality.places import suits
 from cluster.locality.storage import Storage, storage_map
-from cluster.model.messages.diagnosis import LOST_DATA, Finding, finding
+from cluster.model.messages.diagnosis import Finding, finding
 from cluster.model.services.cron import exact_time
 from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
@@ -65,8 +65,10 @@ def offer_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
     for owner, service in waiting.items():
         offer = offer_for(state, service, now)
         if offer is not None and offer.can_restore:
-            text = f"{owner} waits for lost data: it was on {', '.join(sorted(nodes[owner]))}"
-            yield finding("error", "services", None, text, offer.text, f"{LOST_DATA}{owner}")
+            lost = sorted(nodes[owner])
+            text = f"{owner} waits for lost data: it was on {', '.join(lost)}"
+            found = finding("error", "services.lost-data", None, text, offer.text)
+            yield found.about(services=[service.spec.name], nodes=lost, key=owner)
 
 
 def about_rest(state: ClusterState, restored: Collection[str], now: Timestamp) -> list[str]:

@@ -154,7 +154,8 @@ def long_pause(state: ClusterState, *together: BackupGroup) -> Finding | None:
         remedy = LESS_LOAD if _are_small(state, together) else SHORTER_PAUSES
     else:
         return None
-    return finding(severity, "volumes", homes_of(state).get(name), text, remedy, f"pause {name}")
+    found = finding(severity, "volumes.pause", homes_of(state).get(name), text, remedy)
+    return found.about(volumes=pause.volumes)
 
 
 def pause_findings(state: ClusterState) -> Iterator[Finding]:

@@ -25,6 +25,7 @@ from cluster.features.doctor.findings.connections import (
 )
 from cluster.features.doctor.findings.disks import aside_findings, disk_findings
 from cluster.features.doctor.findings.fronts import front_findings
+from cluster.features.doctor.findings.owners import with_stacks
 from cluster.features.doctor.findings.releases import UPGRADE_OR_REMOVE, release_findings
 from cluster.features.doctor.findings.rollbacks import rollback_findings
 from cluster.features.doctor.findings.services import (
@@ -69,6 +70,7 @@ from cluster.model.units import SECOND_NS, Timestamp
 from cluster.raft.quorum import majority
 from cluster.store.reached_release import member_refusal
 from cluster.store.state import ClusterState
+from stack.engine_api.repetitions import REBOOT_COMMAND
 
 TIMEOUT_S: Final = 30.0
 """Nodes take about five seconds; busy ones more."""
@@ -215,7 +217,7 @@ def findings(
     found += dict.fromkeys((*path_findings(state, responses), *bad_path_findings(state)))
     found += silence_findings(state, now)
     found += volume_port_findings(state, responses)
-    return tuple(sorted(found, key=_rank))
+    return tuple(sorted(with_stacks(state, found), key=_rank))
 
 
 def clock_offset_s(response: Response[NodeDiagnosis]) -> tuple[float, float]:
@@ -229,12 +231,12 @@ def clock_offset_s(response: Response[NodeDiagnosis]) -> tuple[float, float]:
     return (there + back) / 2 / SECOND_NS, max(0, there - back) / 2 / SECOND_NS
 
 
-def _rank(problem: Finding) -> tuple[int, int, str, str, str]:
+def _rank(problem: Finding) -> tuple[bool, int, int, str, str, str]:
     """Return the key that sorts likely causes first, and otherwise the most severe problems."""
     is_cause = problem.check in _CAUSES and problem.severity != "note"
     cause = _CAUSES.index(problem.check) if is_cause else len(_CAUSES)
     severity = ("error", "warning", "note").index(problem.severity)
-    return cause, severity, problem.check, problem.node, problem.text
+    return problem.code != "nodes.down", cause, severity, problem.check, problem.node, problem.text
 
 
 def _lagging_managers(state: ClusterState, lagging: Sequence[ManagerLag]) -> Iterator[Finding]:
@@ -243,7 +245,7 @@ def _lagging_managers(state: ClusterState, lagging: Sequence[ManagerLag]) -> Ite
         node = by_raft_id.get(lag.raft_id)
         if node is not None and node.status.state != "down":  # that has a finding of its own
             remedy = "check its disk and network; stop no other manager until it has caught up"
-            yield finding("error", "managers", node, f"is {lag}", remedy, "lag")
+            yield finding("error", "managers.lag", node, f"is {lag}", remedy)
 
 
 def _typed_name(node: Node, state: ClusterState) -> str:
@@ -258,11 +260,11 @@ def _of_node(
 ) -> Iterator[Finding]:
     if node.status.has_left and node.is_unreported:
         text = "was a member before the restore, and may have data of volumes"
-        yield finding("warning", "nodes", node, text, way_to_reports(state, [node]))
+        yield finding("warning", "nodes.unreported", node, text, way_to_reports(state, [node]))
         return
     if node.status.has_left:
         remedy = f"remove its entry: stack node rm {_typed_name(node, state)}"
-        yield finding("warning", "nodes", node, "has left the cluster", remedy)
+        yield finding("warning", "nodes.left", node, "has left the cluster", remedy)
         return
     yield from _certificate(node, state, now)
     response = responses.get(node.id) if responses else None
@@ -274,7 +276,7 @@ def _of_node(
         yield from aside_findings(replace(node, volumes=kept), _typed_name(node, state), sizes, now)
     elif responses is not None:
         text = "did not respond in time: it is slow or hangs, and was not tested"
-        yield finding("error", "nodes", node, text, _if_slow("stackd"))
+        yield finding("error", "nodes.slow", node, text, _if_slow("stackd"))
 
 
 def _if_slow(unit: str) -> str:
@@ -287,22 +289,26 @@ def _of_ready_node(
 ) -> Iterator[Finding]:
     if node.status.message and node.manager_status is None:
         remedy = f"stack node promote {quote(node.shown_name)}"
-        yield finding("warning", "nodes", node, node.status.message, remedy)
+        yield finding("warning", "nodes.unpromoted", node, node.status.message, remedy)
     diagnosis = response.content
     yield from _engine(node, diagnosis)
     voters = state.nodes.find("manager", "")  # those that are down have a finding of their own
-    down = {n.manager_status.addr for n in voters if n.manager_status and n.status.state == "down"}
+    managers = {one.manager_status.addr: one for one in voters if one.manager_status}
     for addr, error in sorted(diagnosis.managers.items()):
-        if error and addr not in down:
+        manager = managers.get(addr)
+        if error and (manager is None or manager.status.state != "down"):
+            peer = manager.shown_name if manager is not None else addr
             text = f"cannot connect to the manager at {addr}: {error}"
             remedy = f"open TCP {addr.rpartition(':')[2]} from this node to the manager"
-            yield finding("error", "manager port", node, text, remedy)
+            found = finding("error", "manager_port.closed", node, text, remedy)
+            yield found.about(nodes=[peer], key=addr)
     if diagnosis.is_registry_distrusted:
         # Many clusters push no images, and the containerd store has its own rule for loopback.
-        yield finding("note", "engine", node, DISTRUST, DISTRUST_REMEDY, "registry")
+        yield finding("note", "engine.registry", node, DISTRUST, DISTRUST_REMEDY)
     if diagnosis.reboot_reason:
         text = f"needs a reboot: {diagnosis.reboot_reason}"
-        yield finding("note", "reboot", node, text, f"stack node reboot {_typed_name(node, state)}")
+        remedy = f"{REBOOT_COMMAND} {_typed_name(node, state)}"
+        yield finding("note", "reboot.due", node, text, remedy)
     yield from _clock(node, response)
     yield from _internal_names(node, state)
     yield from _mapped_addresses(node, state)
@@ -315,26 +321,27 @@ def _networks(node: Node, diagnosis: NodeDiagnosis) -> Iterator[Finding]:
         return  # stack-netd waits for the engine
     if diagnosis.network is None and diagnosis.is_netd_running:
         text = f"its networks were not tested: {diagnosis.error}"
-        yield finding("error", "stack-netd", node, text, _if_slow("stack-netd"))
+        yield finding("error", "stack-netd.slow", node, text, _if_slow("stack-netd"))
         return
     if diagnosis.network is None:
         text = f"gets no tasks with networks: {diagnosis.error}"
         remedy = "start stack-netd, then the Docker Engine, then stackd"
-        yield finding("error", "stack-netd", node, text, remedy)
+        yield finding("error", "stack-netd.absent", node, text, remedy)
         return
     yield from netd_restart_findings(node, diagnosis.network)
     for problem in diagnosis.network.firewall:
         if problem in FIREWALLS:  # a later release may report others
-            yield finding("warning", "firewall", node, *FIREWALLS[problem])
+            yield finding("warning", "firewall.rules", node, *FIREWALLS[problem]).about(key=problem)
     for leftover in diagnosis.network.leftovers:
         text = f"{LEFTOVER}: {leftover}"
         remedy = "stack-netd removes it within two minutes; if not, check its log"
-        yield finding("warning", "leftovers", node, text, remedy)
+        yield finding("warning", "leftovers.unused", node, text, remedy).about(key=leftover)
     for where, problem in sorted(diagnosis.network.problems.items()):
         text = f"network {where} is not set up correctly: {problem}"
-        yield finding("error", "networks", node, text, "check the log of stack-netd")
+        found = finding("error", "networks.broken", node, text, "check the log of stack-netd")
+        yield found.about(key=where)
     for problem in diagnosis.network.ports:  # it contains the remedy
-        yield finding("error", "networks", node, problem, "")
+        yield finding("error", "networks.port", node, problem, "").about(key=problem)
 
 
 def _absence(
@@ -394,20 +401,20 @@ def _absence(
         managers = state.nodes.find("manager", "")
         up = sum(other.is_reporting for other in managers)
         text += f"; {up} of {len(managers)} managers are up, {majority(len(managers))} are needed"
-    yield finding("error", "nodes", node, text, remedy, "down")
+    yield finding("error", "nodes.down", node, text, remedy)
 
 
 def _engine(node: Node, diagnosis: NodeDiagnosis) -> Iterator[Finding]:
     if diagnosis.is_engine_slow:
         text = f"{diagnosis.engine_error}: it is slow or hangs, and was not tested"
-        yield finding("error", "engine", node, text, _if_slow("docker"))
+        yield finding("error", "engine.slow", node, text, _if_slow("docker"))
     elif diagnosis.engine_error:
         remedy = "see 'journalctl -u docker' there, and restart the Docker Engine"
-        yield finding("error", "engine", node, diagnosis.engine_error, remedy)
+        yield finding("error", "engine.failing", node, diagnosis.engine_error, remedy)
     elif diagnosis.volumes_error:
         text = f"cannot report its volumes, so they get no backups: {diagnosis.volumes_error}"
         remedy = "see 'docker volume ls' there, and remove the volumes that nobody needs"
-        yield finding("error", "volumes", node, text, remedy)
+        yield finding("error", "volumes.unlisted", node, text, remedy)
 
 
 def _few_managers(state: ClusterState) -> Iterator[Finding]:
@@ -424,7 +431,7 @@ def _few_managers(state: ClusterState) -> Iterator[Finding]:
         remedy = f"stack node promote {names}"
     else:
         remedy = "bring back or replace the nodes that are down, then run the doctor again"
-    yield finding("warning", "quorum", None, text, remedy)
+    yield finding("warning", "quorum.few-managers", None, text, remedy)
 
 
 def _backups_without_state(state: ClusterState) -> Iterator[Finding]:
@@ -452,7 +459,7 @@ def _backups_without_state(state: ClusterState) -> Iterator[Finding]:
         "add a small third manager, or off-site backups; or, so that either node can take over but"
         f" neither decides alone: {promotion}"
     )
-    yield finding("note", "quorum", None, text, remedy)
+    yield finding("note", "quorum.lone-state", None, text, remedy)
 
 
 def _crashing_engines(state: ClusterState) -> Iterator[Finding]:
@@ -460,7 +467,7 @@ def _crashing_engines(state: ClusterState) -> Iterator[Finding]:
     for node in state.nodes:
         if crashes_with_plugins(node.engine_version) and not node.status.has_left:
             text = f"has Docker Engine {node.engine_version}, which {CRASH}"
-            yield finding("error", "engine", node, text, CRASH_REMEDY, "release")
+            yield finding("error", "engine.release", node, text, CRASH_REMEDY)
 
 
 def _clock(node: Node, response: Response[NodeDiagnosis]) -> Iterator[Finding]:
@@ -471,7 +478,8 @@ def _clock(node: Node, response: Response[NodeDiagnosis]) -> Iterator[Finding]:
     severity: Severity = "error" if least_s >= SKEW_ERROR_S else "warning"
     relation = "ahead of" if offset_s > 0 else "behind"
     text = f"its clock is {abs(offset_s):.1f} s {relation} the cluster's"
-    yield finding(severity, "clock", node, text, "synchronize the clocks of all nodes with NTP")
+    remedy = "synchronize the clocks of all nodes with NTP"
+    yield finding(severity, "clock.skew", node, text, remedy)
 
 
 def _internal_names(node: Node, state: ClusterState) -> Iterator[Finding]:
@@ -480,7 +488,7 @@ def _internal_names(node: Node, state: ClusterState) -> Iterator[Finding]:
     if internal and keeps_internal_names(version):
         text = f"has Docker Engine {version}: tasks only in {internal[0]} cannot resolve names"
         remedy = "install Docker Engine 26.1.3 or newer, or add a non-internal network to them"
-        yield finding("error", "networks", node, text, remedy)
+        yield finding("error", "networks.internal-names", node, text, remedy)
 
 
 def _mapped_addresses(node: Node, state: ClusterState) -> Iterator[Finding]:
@@ -491,7 +499,7 @@ def _mapped_addresses(node: Node, state: ClusterState) -> Iterator[Finding]:
             " the form ::ffff:10.0.1.5, so `hostname -i` prints that"
         )
         remedy = "if a start script needs the plain address, install Docker Engine 29.1 or newer"
-        yield finding("note", "engine", node, text, remedy)
+        yield finding("note", "engine.mapped-address", node, text, remedy)
 
 
 def _certificate(node: Node, state: ClusterState, now: Timestamp) -> Iterator[Finding]:
@@ -501,8 +509,8 @@ def _certificate(node: Node, state: ClusterState, now: Timestamp) -> Iterator[Fi
     left_ns = node.certificates[0].not_after - now
     remedy = f"find the reason in the node's log; once it has expired, {RENEW}"
     if left_ns <= 0:
-        yield finding("error", "certificates", node, "its certificate has expired", RENEW, "end")
+        yield finding("error", "certificates.end", node, "its certificate has expired", RENEW)
     elif left_ns < cluster.node_cert_expiry_ns * RENEWAL_OVERDUE:
         hours = left_ns / SECOND_NS / 3600
         text = f"its certificate expires in {hours:.1f} hours and should have been renewed"
-        yield finding("warning", "certificates", node, text, remedy, "end")
+        yield finding("warning", "certificates.end", node, text, remedy)

@@ -64,10 +64,11 @@ def volume_port_findings(
             senders.setdefault(address, []).append(node.shown_name)
     for node in responding:
         if node.address in senders:
-            names = name_some(sorted(senders[node.address]), _MOST_NAMED)
+            others = sorted(senders[node.address])
+            names = name_some(others, _MOST_NAMED)
             text = f"gets volumes and backups only through the leader: {names} cannot connect to it"
             remedy = f"open TCP {LINK_PORT} between the nodes"
-            yield finding("warning", "volume port", node, text, remedy)
+            yield finding("warning", "volume_port.closed", node, text, remedy).about(nodes=others)
 
 
 def path_findings(
@@ -112,25 +113,29 @@ def _of_pairs(
         if family != other_family:
             text = f"uses {family} and {name} {other_family}: their tasks cannot communicate"
             remedy = f"{ONE_FAMILY}: start stackd on one of them with another --advertise-addr"
-            yield finding("error", "data port", node, text, remedy)
+            found = finding("error", "data_port.families", node, text, remedy)
         elif (is_silent or loses_large) and _shared_s(first, second) < _LEAST_SHARED_S:
             slower = max(first, second, key=lambda one: one.took_s - one.delays.after_s)
             text = "is slow, so its connections to some nodes were not tested"
-            yield finding("warning", "not tested", slower.node, text, SLOW_REMEDY)
+            yield finding("warning", "not_tested.slow", slower.node, text, SLOW_REMEDY)
+            continue
         elif is_silent:
             text = f"has no connection with {name} in the {networks} of tasks"
             remedy = f"open UDP {port} between the nodes, in both directions"
-            yield finding("error", "data port", node, text, remedy)
+            found = finding("error", "data_port.closed", node, text, remedy)
         elif loses_large:
             ways = ((own.mtu, reach), (others.mtu, back))
             size, passing = max((mtu, way.largest) for mtu, way in ways if not way.has_large)
             text = f"loses packets of {size} bytes, which tasks may send, to or from {name}"
             remedy = _smaller_mtu(passing, family, encryption_bytes)
-            yield finding("error", "mtu", node, text, remedy)
+            found = finding("error", "mtu.loss", node, text, remedy)
         elif own.mtu != others.mtu:
             text = f"has {networks} with an MTU of {own.mtu}, {name} of {others.mtu}"
             remedy = "set the same MTU on all nodes, or a fixed one on networks"
-            yield finding("warning", "mtu", node, text, remedy)
+            found = finding("warning", "mtu.unequal", node, text, remedy)
+        else:
+            continue
+        yield found.about(nodes=[name], key=f"{other.id} {port}")
 
 
 def _shared_s(*pair: _Tested) -> float:

@@ -56,7 +56,8 @@ def disk_findings(node: Node, diagnosis: NodeDiagnosis | None) -> Iterator[Findi
     filling = {disk.directory: disk for disk in diagnosis.filling_disks} if diagnosis else {}
     free_bytes = diagnosis.full_disks if diagnosis else {}
     for directory, disk in filling.items():
-        yield finding("warning", "disk", node, _text(disk), _remedy(disk), f"filling {directory}")
+        found = finding("warning", "disk.filling", node, _text(disk), _remedy(disk))
+        yield found.about(key=directory)
     for directory in sorted({*free_bytes, *node.full_disks}):
         known = filling.get(directory)
         amount = ""
@@ -65,7 +66,8 @@ def disk_findings(node: Node, diagnosis: NodeDiagnosis | None) -> Iterator[Findi
         elif directory in free_bytes:
             amount = f": {free_bytes[directory] // _MEGABYTE} MB are free"
         text = f"the disk of {directory} is nearly full{amount}; it gets no new tasks or images"
-        yield finding("error", "disk", node, text, _remedy(known) if known else FREE_SPACE)
+        found = finding("error", "disk.full", node, text, _remedy(known) if known else FREE_SPACE)
+        yield found.about(key=directory)
 
 
 def aside_findings(
@@ -88,7 +90,7 @@ def aside_findings(
     names = " ".join(quote(volume.name) for volume in asides[:_MOST_NAMED])
     removal = f"stack volume rm --node {typed_name} {names}"
     remedy = f"it may have writes that exist nowhere else; once you have saved those: {removal}"
-    yield finding("note", "disk", node, text, remedy)
+    yield finding("note", "disk.asides", node, text, remedy)
 
 
 def _text(disk: FillingDisk) -> str:

@@ -13,6 +13,7 @@ from cluster.dispatcher.published_ports import published_ports
 from cluster.model.ids import NodeId, ServiceId
 from cluster.model.messages.diagnosis import BypassedFirewall, Finding, OpenPort, Severity, finding
 from cluster.model.services.service import numbers_of
+from cluster.model.stack import stack_of
 from cluster.store.encryption import why_excluded, why_plain
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import port_settings_of
@@ -75,7 +76,8 @@ def firewall_findings(
             "close it to outsiders and previews with 'x-allow: cluster' at the port; if it should"
             f" be public: {opening}"
         )
-        yield finding("warning", "firewall", first, text, remedy)
+        problem = finding("warning", "firewall.bypassed", first, text, remedy)
+        yield problem.about(services=[name], key=f"{name} {port}")
 
 
 def _in_host_mode(state: ClusterState, node_id: NodeId) -> Iterator[tuple[OpenPort, ServiceId]]:
@@ -108,7 +110,8 @@ def encryption_findings(state: ClusterState) -> Iterator[Finding]:
     for network in state.networks:
         if problem := why_plain(network, state):
             text, remedy = problem
-            yield finding("warning", "encryption", None, text, remedy)
+            found = finding("warning", "encryption.plain", None, text, remedy)
+            yield found.about(stack=stack_of(network.spec.labels), key=network.spec.name)
         elif not network.is_encrypted:
             plain.append(network.spec.name)
     if plain and len(state.nodes) > 1:
@@ -124,9 +127,9 @@ def _plain_networks(state: ClusterState, names: str) -> Finding:
     addresses = (ip_address(node.status.addr) for node in state.nodes if node.status.addr)
     if any(address.is_global for address in addresses):
         text = f"networks are not encrypted between public addresses: {names}"
-        return finding("warning", "encryption", None, text, _ENCRYPT)
+        return finding("warning", "encryption.public", None, text, _ENCRYPT)
     text = f"networks are not encrypted, so the nodes' private network can read them: {names}"
-    return finding("note", "encryption", None, text, _ENCRYPT)
+    return finding("note", "encryption.private", None, text, _ENCRYPT)
 
 
 def _excluded_nodes(state: ClusterState) -> Iterator[Finding]:
@@ -143,4 +146,5 @@ def _excluded_nodes(state: ClusterState) -> Iterator[Finding]:
         problem = why_excluded(node) if node.status.state == "ready" else None
         if problem:
             reason, remedy = problem
-            yield finding(severity, "encryption", node, f"{reason}: it {consequence}", remedy)
+            text = f"{reason}: it {consequence}"
+            yield finding(severity, "encryption.excluded", node, text, remedy)

@@ -1,7 +1,6 @@
 """Finds the services that run where their front proxy does not see them; pure.
 
-`cluster.locality.fronts.members` defines front and watcher. The headline of a finding names only
-the service, so alerts count it for that service's stack.
+`cluster.locality.fronts.members` defines front and watcher.
 """
 
 from collections.abc import Iterator
@@ -58,8 +57,8 @@ def _of_service(
         f"service {service.spec.name}: {summary}: it runs on {places.names_of(running)}, and"
         f" {front.proxy.spec.name} asks the engine of {places.names_of(watched)}"
     )
-    topic = f"front proxy of {service.spec.name}"
-    yield finding(severity, "services", None, text, f"{remedy}; {_FOR_GOOD}", topic)
+    found = finding(severity, "services.front", None, text, f"{remedy}; {_FOR_GOOD}")
+    yield found.about(services=[service.spec.name])
 
 
 def _is_chosen_by_address(front: Front) -> bool:

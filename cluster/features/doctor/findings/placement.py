@@ -36,7 +36,8 @@ def placement_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]
             text = f"all replicas of {name_some(names, MAX_NAMED)} run on this node"
             text += ", although others could take some"
             remedy = "stack node rebalance"
-            yield finding("note", "services", state.node(node_id), text, remedy, "all replicas")
+            found = finding("note", "services.crowded", state.node(node_id), text, remedy)
+            yield found.about(services=names)
 
 
 def _only_node_of(state: ClusterState, service: Service) -> NodeId | None:

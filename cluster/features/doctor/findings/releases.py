@@ -26,7 +26,7 @@ def release_findings(state: ClusterState) -> Iterator[Finding]:
     for node in ready:
         if node.stackd_version != usual:
             text = f"runs stackd {node.stackd_version}, others {usual}"
-            yield finding("warning", "versions", node, text, _UPGRADE)
+            yield finding("warning", "versions.build", node, text, _UPGRADE)
     # A node that is refused is down, and that finding names its release.
     if has_reached(state, newest):
         return
@@ -36,4 +36,4 @@ def release_findings(state: ClusterState) -> Iterator[Finding]:
         if is_admitted and release_of(version) != newest:
             text = f"runs stackd {version}, and keeps the cluster from reaching {newest}"
             remedy = UPGRADE_OR_REMOVE if node.status.state == "down" else _UPGRADE
-            yield finding("warning", "versions", node, text, remedy)
+            yield finding("warning", "versions.behind", node, text, remedy)

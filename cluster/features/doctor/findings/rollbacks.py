@@ -39,8 +39,8 @@ def _of_stack(name: str, rollout: Rollout) -> Finding:
     else:
         summary = f"the first deployment of stack {name} has failed and was removed"
         remedy = f"deploy a corrected release, or give the stack up: stack rm {name}"
-    topic = f"rollback {rollout.revision} of stack {name}"
-    return finding("warning", "deployments", None, f"{summary}: {rollout.reason}", remedy, topic)
+    found = finding("warning", "deployments.stack", None, f"{summary}: {rollout.reason}", remedy)
+    return found.about(stack=name, key=f"{rollout.revision} of stack {name}")
 
 
 def _of_service(service: Service, error: str) -> Finding:
@@ -50,4 +50,4 @@ def _of_service(service: Service, error: str) -> Finding:
     if not stack_of(service.spec.labels):
         restart = f"stack service update --force {name}"
         remedy = f"update it again, or restart the previous version to keep it: {restart}"
-    return finding("warning", "deployments", None, text, remedy, f"rollback of service {name}")
+    return finding("warning", "deployments.service", None, text, remedy).about(services=[name])

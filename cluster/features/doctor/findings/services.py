@@ -74,10 +74,13 @@ def database_findings(state: ClusterState) -> Iterator[Finding]:
     with_mounts = (one for one in state.services if one.spec.task_template.container.mounts)
     tasks = (task for one in with_mounts for task in state.tasks.each("service", one.id))
     running = (task for task in tasks if task.status.unsafe_databases and task.is_active)
-    nodes = {one: task.node_id for task in running for one in task.status.unsafe_databases}
-    for database, node_id in nodes.items():
+    users = {one: task for task in running for one in task.status.unsafe_databases}
+    for database, task in users.items():
         text = f"service {database.problem}"
-        yield finding("warning", "volumes", state.node(node_id), text, database.remedy)
+        found = finding(
+            "warning", "volumes.sqlite", state.node(task.node_id), text, database.remedy
+        )
+        yield found.about(services=[task.service_name], key=database.problem)
 
 
 def limit_findings(
@@ -100,7 +103,7 @@ def _large_logs(name: str, reports: Sequence[_Reported]) -> Iterator[Finding]:
         if limits.log_bytes >= LARGE_LOG_BYTES:
             text = f"service {name}: a log has {limits.log_bytes // 1_000_000} MB and no limit"
             remedy = "deploy it with logging: {options: {max-size: 50m}}"
-            yield finding("warning", "engine", node, text, remedy)
+            yield finding("warning", "engine.large-log", node, text, remedy).about(services=[name])
 
 
 def _unequal_open_files(name: str, reports: Sequence[_Reported]) -> Iterator[Finding]:
@@ -117,7 +120,8 @@ def _unequal_open_files(name: str, reports: Sequence[_Reported]) -> Iterator[Fin
         other = highest.node.shown_name
         text = f"service {name}: may open {least} files here, and {most} on {other}"
         remedy = f"deploy it with ulimits: {{nofile: {least}}}"
-        yield finding("warning", "engine", lowest.node, text, remedy)
+        found = finding("warning", "engine.open-files", lowest.node, text, remedy)
+        yield found.about(services=[name])
 
 
 def _is_paused(service: Service) -> bool:
@@ -138,6 +142,7 @@ def _of_problem(state: ClusterState, service: Service, problem: ServiceProblem) 
         text=": ".join(filter(None, (f"service {name}", problem.summary, problem.cause))),
         remedy=problem.remedy,
         subject=_subject(name),
+        services=(name,),
         affects_visitors=problem.severity == "note" and _is_serving(state, service),
     )
 
@@ -235,7 +240,9 @@ def _down_with(node: Node | None, facts: ServiceFacts) -> Finding | None:
     text = f"service {facts.name}: no task is running: its node is down"
     remedy = f"bring the node back, or see why its task waits: stack service ps {facts.name}"
     subject = _subject(facts.name)
-    return Finding("error", "services", node.id, node.shown_name, text, remedy, subject)
+    return Finding(
+        "error", "services", node.id, node.shown_name, text, remedy, subject, services=(facts.name,)
+    )
 
 
 def _has_lacked_dependency(state: ClusterState, service: Service, facts: ServiceFacts) -> bool:
@@ -318,7 +325,16 @@ def _finding(
     if task is not None:  # the message of an update has the ID
         text = text.replace(f"task {task.id}", f"task {facts.name}.{task.slot or shown}")
     text = f"service {facts.name}: {text}"
-    return Finding(severity, "services", node_id, shown, text, remedy, _subject(facts.name))
+    return Finding(
+        severity,
+        "services",
+        node_id,
+        shown,
+        text,
+        remedy,
+        _subject(facts.name),
+        services=(facts.name,),
+    )
 
 
 def _subject(name: str) -> str:

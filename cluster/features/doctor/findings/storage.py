@@ -62,10 +62,12 @@ def mount_findings(state: ClusterState) -> Iterator[Finding]:
             name = conflict.mount.source
             text = f"volume {name} has {conflict.text}, which service {service.spec.name} asks for"
             severity: Severity = "error" if conflict.is_other_data else "warning"
-            yield finding(severity, "volumes", conflict.node, text, way_out(name))
+            found = finding(severity, "volumes.options", conflict.node, text, way_out(name))
+            yield found.about(services=[service.spec.name], volumes=[name])
         if service.spec.is_global or service.spec.replicas:
-            for node, text, remedy in other_writers(state, service.spec):
-                yield finding("warning", "volumes", node, text, remedy)
+            for node, name, text, remedy in other_writers(state, service.spec):
+                found = finding("warning", "volumes.writers", node, text, remedy)
+                yield found.about(services=[service.spec.name], volumes=[name])
 
 
 def _spread_replicas(state: ClusterState, service: Service) -> Iterator[Finding]:
@@ -90,7 +92,8 @@ def _spread_replicas(state: ClusterState, service: Service) -> Iterator[Finding]
     remedy += "; it then runs on one node, and the files of the others are kept, but not merged"
     key = "same_on_all_nodes" if split[0].kind == "path" else "scratch"
     remedy += f". If each node may have its own, add x-stack: {{{key}: true}}"
-    yield finding("error", "volumes", nodes[0] if nodes else None, text, remedy)
+    found = finding("error", "volumes.spread", nodes[0] if nodes else None, text, remedy)
+    yield found.about(services=[name])
 
 
 def _is_split(state: ClusterState, service: Service, storage: Storage) -> bool:
@@ -142,7 +145,8 @@ def _split(state: ClusterState, storage: Storage, users: Sequence[_User]) -> Ite
         remedy += "; if that is intended, add x-stack: {same_on_all_nodes: true} to the mounts"
     if storage.kind != "temporary":
         remedy += f"; what was written on {nodes} stays there, and is not merged"
-    yield finding("warning", "volumes", node, text, remedy)
+    found = finding("warning", "volumes.split", node, text, remedy)
+    yield found.about(services=services, key=str(storage))
 
 
 def _beside_volume(state: ClusterState, path: Storage, user: _User) -> Iterator[Finding]:
@@ -168,7 +172,8 @@ def _beside_volume(state: ClusterState, path: Storage, user: _User) -> Iterator[
                 f"in the project's directory, run `stack deploy --use-volume {quote(shown)}`"
                 f" or `stack deploy --use-directory {quote(shown)}`"
             )
-            yield finding("warning", "volumes", user.node, text, remedy)
+            found = finding("warning", "volumes.two-places", user.node, text, remedy)
+            yield found.about(stack=path.stack, key=path.name)
             return
 
 

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from cluster.allocator.subnets import routes_to_avoid
 from cluster.model.messages.diagnosis import Finding, Severity, finding
 from cluster.model.networks.network import Network
+from cluster.model.stack import stack_of
 from cluster.store.state import ClusterState
 from stack.engine_api.well_known import NAMESPACE_LABEL
 
@@ -57,7 +58,8 @@ def _overlap(network: Network, subnet: IPv4Network, route: IPv4Network, host: st
         f"network {network.spec.name} hides a network of the hosts from its containers: its subnet"
         f" {subnet} overlaps the route to {route} on {host}"
     )
-    return finding(severity, "subnets", None, text, _remedy(network, is_chosen=is_chosen))
+    found = finding(severity, "subnets.overlap", None, text, _remedy(network, is_chosen=is_chosen))
+    return found.about(stack=stack_of(network.spec.labels), key=network.spec.name)
 
 
 def _remedy(network: Network, *, is_chosen: bool) -> str:

@@ -34,7 +34,8 @@ def token_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
         kind = "personal" if token.is_personal else "deploy"
         verb = "expires" if left_ns > 0 else "expired"
         text = f"{kind} token {token.name} {verb} on {time_text(token.until)}"
-        yield finding(severity, "tokens", None, text, _remedy(token, lifetime_ns), token.id)
+        found = finding(severity, "tokens.end", None, text, _remedy(token, lifetime_ns))
+        yield found.about(key=token.id)
 
 
 def _remedy(token: DeployToken, lifetime_ns: int) -> str:

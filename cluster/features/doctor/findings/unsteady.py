@@ -31,13 +31,14 @@ def bad_path_findings(state: ClusterState) -> Iterator[Finding]:
     """Yield the paths that lose packets; a dead one has the words of the doctor's own probe."""
     plain_port, encrypted_port = tunnel_ports(state)
     for pair in bad_pairs(state):
+        port = encrypted_port if pair.is_encrypted else plain_port
         if pair.is_lossy:
             remedy = "check the links and the load of both hosts, or ask their provider"
-            yield finding("warning", "packet loss", pair.node, pair.text, remedy)
+            found = finding("warning", "packet_loss.path", pair.node, pair.text, remedy)
         else:
-            port = encrypted_port if pair.is_encrypted else plain_port
             remedy = f"open UDP {port} between the nodes, in both directions"
-            yield finding("error", "data port", pair.node, pair.text, remedy)
+            found = finding("error", "data_port.closed", pair.node, pair.text, remedy)
+        yield found.about(nodes=[pair.other.shown_name], key=f"{pair.other.id} {port}")
 
 
 def silence_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
@@ -52,7 +53,7 @@ def netd_restart_findings(node: Node, network: NetworkDiagnosis) -> Iterator[Fin
     ago_s = network.restarted_ago_s
     if ago_s is not None and ago_s <= SILENCE_MINUTES * 60:
         text = f"its stack-netd was restarted {ago_s:.0f} s ago, after it had hung or crashed"
-        yield finding("note", "stack-netd", node, text, _RESTART_REMEDY, "restart")
+        yield finding("note", "stack-netd.restart", node, text, _RESTART_REMEDY)
 
 
 def _silence_finding(node: Node, now: Timestamp) -> Finding:
@@ -63,6 +64,6 @@ def _silence_finding(node: Node, now: Timestamp) -> Finding:
     text = f"{event} for {length_s} s, until {exact_time(last.ended_at)}"
     remedy = _STALL_REMEDY if last.is_stall else _SILENCE_REMEDY
     if not is_flapping(node, now):
-        return finding("note", "nodes", node, text, remedy, "silence")
+        return finding("note", "nodes.silence", node, text, remedy)
     text = f"{FLAPPING}: {len(silences)} times within {SILENCE_MINUTES} minutes; it last {text}"
-    return replace(finding("note", "nodes", node, text, remedy, "flapping"), affects_visitors=True)
+    return replace(finding("note", "nodes.flapping", node, text, remedy), affects_visitors=True)

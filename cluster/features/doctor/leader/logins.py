@@ -59,7 +59,8 @@ class LoginChecks:
         for name, login in self._logins(state):
             if login in self._refused:
                 text = f"service {name}: {login.host} refuses the login for its image"
-                yield finding("warning", "logins", None, text, _REMEDY)
+                found = finding("warning", "logins.refused", None, text, _REMEDY)
+                yield found.about(services=[name])
 
     def _logins(self, state: ClusterState) -> Iterator[tuple[str, _Login]]:
         """Yield each service's name and login, unless the managers serve its images themselves."""

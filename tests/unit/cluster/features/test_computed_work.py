@@ -40,7 +40,7 @@ async def test_the_doctor_examines_the_state_in_a_thread_and_the_leader_in_the_l
         return {}
 
     def name_thread(*_):
-        return [finding("note", "volumes", None, threading.current_thread().name, "")]
+        return [finding("note", "volumes.stale", None, threading.current_thread().name, "")]
 
     threads = threads_of(monkeypatch, diagnosis, "storage_findings")
     dispatcher = SimpleNamespace(queries=SimpleNamespace(run=no_responses), lagging=lagging)

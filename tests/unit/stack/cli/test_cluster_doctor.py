@@ -105,7 +105,8 @@ def test_a_remedy_is_never_cut_off(engine: Any, capsys: Any, monkeypatch: Any) -
 def test_the_table_says_a_cause_once_and_programs_get_each_node(engine: Any, capsys: Any) -> None:
     server, host = engine
     server.findings = [
-        finding("warning", "reboot", node) | {"Remedy": f"stack node reboot {node}"}
+        finding("warning", "reboot", node)
+        | {"Code": "reboot.due", "Remedy": f"stack node reboot {node}"}
         for node in ("h1", "h2")
     ]
     assert run(["-H", host, "cluster", "doctor"]) == 0

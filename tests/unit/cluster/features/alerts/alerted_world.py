@@ -11,7 +11,7 @@ from cluster.features.alerts import leader
 from cluster.features.alerts.findings import receiver_findings
 from cluster.features.doctor.leader.queries import Doctor
 from cluster.model.cluster import AlertReceiver
-from cluster.model.messages.diagnosis import NetworkDiagnosis, NodeDiagnosis
+from cluster.model.messages.diagnosis import NetworkDiagnosis, NodeDiagnosis, finding
 from cluster.model.tasks.task_state import TaskState
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.support.memory_store import MemoryStore
@@ -70,6 +70,10 @@ class World:
         before = len(self.sent)
         await asyncio.sleep(seconds)
         return [(one["firing"], one["resolved"]) for one in self.sent[before:]]
+
+
+def problems(texts, code="volumes.stale", severity="warning"):
+    return [finding(severity, code, None, text, "").about(key=text) for text in texts]
 
 
 def fail_services(world, stack, names):

@@ -15,7 +15,7 @@ from cluster.model.volumes.volume import VolumeHold, VolumeHome
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL, REBOOT_LABEL
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.cluster.dispatcher.peers import CLUSTER
-from tests.unit.cluster.features.alerts.alerted_world import WEB, fail_services
+from tests.unit.cluster.features.alerts.alerted_world import WEB, fail_services, problems
 from tools.support.builders import make_node, make_service, make_state, make_task, seconds
 
 SHOP = {NAMESPACE_LABEL: "shop"}
@@ -40,8 +40,10 @@ def database():
     return replace(service, spec=replace(service.spec, task_template=template))
 
 
-def patience_s(state, text, check="services"):
-    return work_in(state, 0).patience_s(finding("error", check, None, text, ""))
+def patience_s(state, **objects):
+    """The text names what is disturbed, as the output of a container may."""
+    problem = finding("error", "volumes.split", None, "service shop_db on h1 fails", "")
+    return work_in(state, 0).patience_s(problem.about(**objects))
 
 
 @in_virtual_time
@@ -71,7 +73,7 @@ async def test_other_problems_are_told_as_soon_as_without_the_reboot(world):
     async with world.term():
         stop_web_with_h1(world)
         fail_services(world, "blog", ["db"])
-        world.further = [finding("error", "disk", rebooting(), "is full", "")]
+        world.further = [finding("error", "disk.full", rebooting(), "is full", "")]
         assert await world.within(85) == [
             (["[h1] is full", "service blog_db: 0 of 1 tasks run"], [])
         ]
@@ -112,7 +114,7 @@ async def test_an_upgrade_is_told_only_if_it_stays_unfinished(world):
 
 @in_virtual_time
 async def test_problems_with_one_line_are_one_alert_until_the_last_has_ended(world):
-    causes = [finding("warning", "volumes", None, f"stack a is at risk: {n}", "", n) for n in "xyz"]
+    causes = problems(f"stack a is at risk: {n}" for n in "xyz")
     async with world.term():
         world.further = causes
         assert await world.within(100) == [(["stack a is at risk"], [])]
@@ -125,15 +127,25 @@ async def test_problems_with_one_line_are_one_alert_until_the_last_has_ended(wor
 @in_virtual_time
 async def test_the_text_has_one_line_for_all_nodes_and_volumes_and_the_list_has_each(world):
     nodes = make_node("h1"), make_node("h2")
-    world.further = [finding("warning", "clock", node, "is late", "") for node in nodes]
-    world.further += [finding("error", "volumes", None, f"volume a_{n} is old", "") for n in "xy"]
+    world.further = [finding("warning", "clock.skew", node, "is late", "") for node in nodes]
+    for name in ("uploads", "a_y"):
+        old = finding("error", "volumes.backups", None, f"volume {name} is old", "")
+        world.further.append(old.about(volumes=[name], cause="late"))
     async with world.term():
         await asyncio.sleep(100)
-    [message] = world.sent
+    async with world.term():
+        await asyncio.sleep(30)
+        world.further = []
+        await asyncio.sleep(100)
+    message, end = world.sent
     assert len(message["firing"]) == 4
     assert message["text"].splitlines()[1:-1] == [
-        "PROBLEM: volume a_x is old; likewise a_y",
+        "PROBLEM: volume a_y is old; likewise uploads",
         "PROBLEM: [h1, h2] is late",
+    ]
+    assert end["text"].splitlines()[1:] == [
+        "RESOLVED: volume a_y is old; likewise uploads",
+        "RESOLVED: [h1, h2] is late",
     ]
 
 
@@ -157,8 +169,9 @@ def test_work_on_a_volume_explains_its_stack_and_its_dependents(node, hold, expe
     )
     state = make_state(replace(CLUSTER, volume_homes=homes), node, *services)
     for name in ("shop_db", "shop_web", "report"):
-        assert patience_s(state, f"service {name}: fails") == expected_s
-    assert patience_s(state, "service blog_web: cannot report") == 0
+        assert patience_s(state, services=[name]) == expected_s
+    assert patience_s(state, services=["blog_web"]) == 0
+    assert patience_s(state, volumes=["shop_data"]) >= expected_s
 
 
 @pytest.mark.parametrize(("restarts", "expected_s"), [(0, OVERRUN_S), (1, 0)])
@@ -166,7 +179,7 @@ def test_a_task_that_has_moved_may_start_slowly_but_not_crash(restarts, expected
     old = make_task("old", WEB, node="h1", state=TaskState.SHUTDOWN, desired=TaskState.SHUTDOWN)
     new = make_task("new", WEB, node="h2", state=TaskState.STARTING, made_at=1, restarts=restarts)
     state = make_state(CLUSTER, rebooting(), make_node("h2"), WEB, old, new)
-    assert patience_s(state, "service web: 0 of 1 tasks run") == expected_s
+    assert patience_s(state, services=["web"]) == expected_s
 
 
 @pytest.mark.parametrize(("back_at", "count"), [(100, 1), (500, 0)])

@@ -8,14 +8,14 @@ from msgspec.structs import replace
 from cluster.features.doctor.findings.cluster import findings
 from cluster.features.doctor.leader.queries import ASK_EVERY_S
 from cluster.model.cluster import AlertReceiver
-from cluster.model.messages.diagnosis import LOST_DATA, finding
+from cluster.model.messages.diagnosis import finding
 from cluster.model.services.service import UpdateStatus
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.volumes.volume import VolumeHold, VolumeHome
 from tests.support.growth import lines_of
 from tests.support.virtual_time import VirtualClock, in_virtual_time
 from tests.unit.cluster.dispatcher.peers import CLUSTER
-from tests.unit.cluster.features.alerts.alerted_world import CHAT, WEB, fail_services
+from tests.unit.cluster.features.alerts.alerted_world import CHAT, WEB, fail_services, problems
 from tools.support.builders import make_node, make_service, make_state, make_task
 
 
@@ -27,7 +27,9 @@ async def test_a_lost_node_and_what_follows_is_one_message_and_its_return_anothe
         assert await world.within(40) == []
         world.wait_for_node()
         assert await world.within(90) == [(both, [])]
-        world.further = [finding("error", "volumes", make_node("h1"), "has old backups", "")]
+        world.further = [
+            finding("error", "volumes.backups", make_node("h1"), "has old backups", "")
+        ]
         assert await world.within(2000) == []
     async with world.term():
         world.store.put(make_node("h1", state="unknown"))
@@ -47,7 +49,7 @@ async def test_the_command_for_lost_data_is_whole_comes_early_and_is_sent_once(w
     def report(age: int) -> None:
         remedy = f"the backup is {age} minutes old: {command} restores it; an error: hunter2"
         text = "stack shop waits for lost data: it was on h1"
-        world.further = [finding("error", "services", None, text, remedy, f"{LOST_DATA}stack shop")]
+        world.further = [finding("error", "services.lost-data", None, text, remedy)]
 
     async with world.term():
         world.store.put(make_node("h1", state="down"))
@@ -145,7 +147,7 @@ async def test_a_failed_message_is_repeated_and_other_receivers_hear_of_the_fail
 @in_virtual_time
 async def test_thousands_of_problems_fit_a_chat_and_hide_no_lost_node(world):
     texts = (f"v{number} @everyone <!here> {'x' * 500}" for number in range(2000))
-    world.further = [finding("warning", "volumes", None, text, "") for text in texts]
+    world.further = problems(texts)
     async with world.term():
         [(firing, _)] = await world.within(100)
         assert firing[49:] == ["volumes: 1951 more problems"]
@@ -176,9 +178,9 @@ async def test_each_stack_has_a_line_in_the_text_of_a_crowded_message(world):
 
 @in_virtual_time
 async def test_a_message_has_at_most_50_problems_and_the_next_ones_bring_the_others(world):
-    checks = ("volumes", "certificates", "logins")
-    lines = {f"{check} x{number} fails": check for check in checks for number in range(40)}
-    world.further = [finding("warning", check, None, line, "") for line, check in lines.items()]
+    codes = ("volumes.stale", "certificates.domain", "logins.refused")
+    lines = {f"{code} x{number} fails": code for code in codes for number in range(40)}
+    world.further = [problems([line], code)[0] for line, code in lines.items()]
     async with world.term():
         firing = [one for one, _ in await world.within(300)]
         assert list(map(len, firing)) == [50, 50, 20]
@@ -189,8 +191,8 @@ async def test_a_message_has_at_most_50_problems_and_the_next_ones_bring_the_oth
 
 @in_virtual_time
 async def test_notes_do_not_count_towards_a_limit(world):
-    world.further = [finding("note", "volumes", None, f"v{n} is fine", "") for n in range(60)]
-    world.further.append(finding("warning", "volumes", None, "a backup is late", ""))
+    world.further = problems((f"v{n} is fine" for n in range(60)), severity="note")
+    world.further.append(finding("warning", "volumes.backups", None, "a backup is late", ""))
     async with world.term():
         assert await world.within(100) == [(["a backup is late"], [])]
 
@@ -200,7 +202,7 @@ async def test_the_message_of_a_lost_node_names_a_service_whose_alert_is_not_due
     async with world.term():
         world.store.put(make_node("h1", state="down"))
         assert await world.within(50) == []
-        world.further = [finding("warning", "volumes", None, "a backup is late", "")]
+        world.further = [finding("warning", "volumes.backups", None, "a backup is late", "")]
         assert await world.within(50) == []
         world.wait_for_node()
         [(firing, _)] = await world.within(600)

@@ -81,8 +81,8 @@ def lines(*objects: StoredObject) -> list[str]:
 
 def alerts(*objects: StoredObject) -> list[str]:
     receiver = AlertReceiver(kind="webhook", url="http://127.0.0.1/")
-    state, _ = decide(ReceiverState(), "chat", receiver, found(*objects), {}, 0)
-    _, notice = decide(state, "chat", receiver, found(*objects), {}, FIRING_AFTER_S)
+    state, _ = decide(ReceiverState(), "chat", receiver, found(*objects), 0)
+    _, notice = decide(state, "chat", receiver, found(*objects), FIRING_AFTER_S)
     return list(notice.firing.values()) if notice else []
 
 

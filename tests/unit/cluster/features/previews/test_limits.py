@@ -7,7 +7,8 @@ from msgspec.structs import replace
 
 from cluster.commands.services import remove_service
 from cluster.errors import AlreadyExists, FailedPrecondition
-from cluster.features.alerts.problem_stacks import without_previews
+from cluster.features.alerts.rules import without_previews
+from cluster.features.doctor.findings.owners import with_stacks
 from cluster.features.logs.record import FORMAT, LogRecord
 from cluster.features.logs.rules import StoredLog, beyond_budget
 from cluster.features.previews import rules
@@ -44,18 +45,15 @@ def model() -> Model:
 def test_only_problems_that_concern_more_than_previews_are_alerts(model: Model) -> None:
     model.deploy("pr", service("pr", volume("pr_data", "pr"), name="pr_db"), preview=WANTED)
     quiet = [
-        "service pr_web: 0 of 1 tasks run: shop_web has refused it",
-        "the first deployment of stack pr has failed and was removed: it exited",
-        "domain pr.example.com has no certificate yet",
-        "volume pr_unmounted: its node is down",
+        {"services": ["pr_db"]},
+        {"stack": "pr"},
+        {"domains": ["pr.example.com"]},
+        {"volumes": ["pr_unmounted"]},
     ]
-    loud = [
-        "service shop_web: 0 of 1 tasks run: pr_web",
-        "pr_web and shop_web collide",
-        "disk full",
-    ]
-    found = [finding("error", "services", None, text, "") for text in (*quiet, *loud)]
-    assert [one.text for one in without_previews(model.state, found)] == loud
+    loud = [{"services": ["shop_web"]}, {"services": ["pr_db", "shop_web"]}, {}]
+    problem = finding("error", "volumes.split", None, "stack pr: pr_db fails", "")
+    found = list(with_stacks(model.state, [problem.about(**one) for one in (*quiet, *loud)]))
+    assert without_previews(model.state, found) == found[len(quiet) :]
 
 
 def test_the_logs_of_previews_make_room_first(model: Model) -> None:

@@ -4,8 +4,8 @@ import json
 
 from msgspec.structs import replace
 
-from cluster.features.alerts.problem_stacks import without_previews
-from cluster.features.alerts.rules import FIRING_AFTER_S, ReceiverState, decide
+from cluster.features.alerts.rules import FIRING_AFTER_S, ReceiverState, decide, without_previews
+from cluster.features.doctor.findings.owners import with_stacks
 from cluster.features.proxy.findings import proxy_findings
 from cluster.features.proxy.outages import outage_findings
 from cluster.model.cluster import AlertReceiver
@@ -51,9 +51,9 @@ def test_an_outage_is_one_problem_from_its_start_to_its_end() -> None:
 def test_an_alert_has_one_line_for_all_domains_of_a_service() -> None:
     problems = found(*PROXY, site(*TWO, REDIRECT))
     receiver = AlertReceiver(kind="webhook", url="http://127.0.0.1/")
-    state, notice = decide(ReceiverState(), "chat", receiver, problems, {}, 0)
+    state, notice = decide(ReceiverState(), "chat", receiver, problems, 0)
     assert notice is None
-    _, notice = decide(state, "chat", receiver, problems, {}, FIRING_AFTER_S)
+    _, notice = decide(state, "chat", receiver, problems, FIRING_AFTER_S)
     assert list(notice.firing.values()) == [
         "domains b.test, c.test do not answer, as service pr_site has no healthy task"
     ]
@@ -79,4 +79,4 @@ def test_a_preview_gets_a_warning_and_no_alert() -> None:
     state = make_state(*PROXY, site(*TWO), Stack(id="s", meta=Meta(), name="pr", preview=preview))
     problems = list(outage_findings(state, 0))
     assert [one.severity for one in problems] == ["warning"]
-    assert not without_previews(state, problems)
+    assert not without_previews(state, list(with_stacks(state, problems)))
