@@ -333,6 +333,9 @@ class _Handler(BaseHTTPRequestHandler):
             where = upstream.client.endpoint.url
             return self._refuse(HTTPStatus.BAD_GATEWAY, f"cannot reach {where}: {reason_of(error)}")
         try:
+            if response.status == HTTPStatus.UNAUTHORIZED:  # a reload would show its JSON
+                message = "the managers no longer accept the token of 'stack dashboard'"
+                return self._refuse(HTTPStatus.UNAUTHORIZED, f"{message}: ask for a new one")
             if urlsplit(self.path).path == _SESSION:
                 return self._send_session(response)
             return self._pass_on(response, opened)

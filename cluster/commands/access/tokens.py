@@ -319,7 +319,7 @@ def authenticate(state: ClusterState, text: str, now: Timestamp) -> DeployToken:
     is_right = hmac.compare_digest(_digest(parts[2]), expected)
     if token is None or not is_right:
         raise Unauthenticated(
-            "unknown deploy token: it was rotated or removed, or belongs to another cluster; get a"
+            "unknown token: it was rotated or removed, or belongs to another cluster; get a"
             " new one with `stack token create` or `stack token rotate`, or a personal one with"
             " `stack team add`"
         )

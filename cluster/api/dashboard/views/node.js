@@ -23,7 +23,7 @@ export default function Node({ params }) {
   }
   const problems = problemsOf(node, nodes);
   const kind = node.state === "down" ? "bad" : "warn";
-  return html`<${Page} title=${node.name} over=${html`<a href="#/nodes">Nodes</a>`} aside=${canWrite() && seesWhole() && html`<${Actions} node=${node} />`}>
+  return html`<${Page} title=${node.name} over=${html`<a href="#/nodes">Nodes</a>`} aside=${canWrite() && seesWhole() && html`<${Actions} node=${node} nodes=${nodes} />`}>
     ${problems.map((text) => html`<p key=${text} class=${`notice ${kind} inside`}>${text}</p>`)}
     <${Card}><${Facts} node=${node} used=${usage?.nodes.get(node.id)} /></${Card}>
     ${seesWhole() && html`<${NodeLoss} key=${node.id} node=${node} changes=${nodes.map((one) => one.state + one.availability + one.role).join()} />`}
@@ -119,14 +119,15 @@ function MoreFacts({ node, used, labels }) {
   `;
 }
 
-function Actions({ node }) {
+function Actions({ node, nodes }) {
+  const hasOtherManager = nodes.some((one) => one.isManager && one.id !== node.id);
   const isActive = node.availability === "active";
   return html`
     ${isActive
       ? html`<button type="button" onClick=${() => drain(node)}>Drain</button>`
       : html`<button type="button" class="primary" onClick=${() => activate(node)}>Activate</button>`}
     ${node.isManager
-      ? html`<button type="button" onClick=${() => demote(node)}>Demote to worker</button>`
+      ? hasOtherManager && html`<button type="button" onClick=${() => demote(node)}>Demote to worker</button>`
       : html`<button type="button" onClick=${() => promote(node)}>Promote to manager</button>`}
   `;
 }

@@ -32,6 +32,8 @@ class Api:
         self.connections.add(request.transport)
         if request.path == "/ui/session":
             return web.json_response({"Name": "user me", "CsrfToken": ""})
+        if request.path == "/refused":
+            return web.json_response({"message": "unknown token"}, status=401)
         if request.path == "/events":
             return await self.stream(request)
         if request.path == "/broken":
@@ -178,6 +180,11 @@ async def test_invalid_cookies_of_other_programs_are_ignored(
 async def test_an_unauthenticated_browser_gets_a_readable_message(new_browser: Browser) -> None:
     status, text = await new_browser("GET", "/ui/", Accept="text/html,*/*")
     assert (status, text[:27]) == (401, "this browser has no access:")
+
+
+async def test_a_removed_colleague_gets_a_readable_message(browser: Browser) -> None:
+    status, text = await browser("GET", "/refused", Accept="text/html,*/*")
+    assert (status, text[:29]) == (401, "the managers no longer accept")
 
 
 async def test_the_dashboard_works_through_a_forwarded_port(browser: Browser) -> None:
