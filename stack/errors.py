@@ -6,7 +6,8 @@
     │       └── NoComposeFile      neither the directory nor a parent has one
     ├── EngineError            1   error response of the Engine API
     │   ├── NotFound               the object does not exist             (404)
-    │   │   └── NotDeployed        the project's service is not in the cluster
+    │   │   ├── NotDeployed        the project's service is not in the cluster
+    │   │   └── NotStackd          the server is a Docker Engine, which keeps no stacks
     │   ├── Conflict               the name is in use                    (409)
     │   ├── OutOfSequence          the object changed since it was read  (500, "out of sequence")
     │   └── Unavailable            not a manager, or there is no leader  (503)
@@ -68,6 +69,10 @@ class NotFound(EngineError):
 
 class NotDeployed(NotFound):
     """A short name means a service of the project, which the cluster does not have."""
+
+
+class NotStackd(NotFound):
+    """The server is a Docker Engine, in a Swarm or not, and so has no routes for stacks."""
 
 
 class Conflict(EngineError):

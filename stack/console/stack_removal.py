@@ -27,9 +27,8 @@ def remove_stacks(
 ) -> None:
     """Remove stacks one after another, each under its deployment lock.
 
-    Without `keeps_data` the caller removes their volumes next. The lock is a `StackLease`, whose
-    `is_kept` says whether the server records stacks and their revisions. A preview goes with all
-    its data, which needs consent unless the command line names it (`is_named`).
+    Without `keeps_data` the caller removes their volumes next. A preview goes with all its data,
+    which needs consent unless the command line names it (`is_named`).
     """
     poller = Poller()
     looked_up = {stack: find_preview(client, stack) for stack in stacks}
@@ -49,20 +48,15 @@ def remove_stacks(
         with StackLease.acquire(
             client, stack, author(), wait_s=wait_s, poller=poller, report=show_progress
         ) as lease:
-            if lease.is_kept and services[stack]:
+            if services[stack]:
                 _save_revision(client, stack, lease.token)
             found = remove_stack(
-                client,
-                stack,
-                timeout_s=timeout_s,
-                report=say,
-                poller=lease.poller,
-                at_once=lease.is_kept,
+                client, stack, timeout_s=timeout_s, report=say, poller=lease.poller
             )
         if not found:
             say(f"Nothing found in stack: {stack}", err=True)
         with suppress(EngineError):  # the stack is removed in any case
-            if found and lease.is_kept and client.stack_history(stack):
+            if found and client.stack_history(stack):
                 say(_way_back(stack, keeps_data=keeps_data), err=True)
 
 

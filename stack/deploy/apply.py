@@ -1,22 +1,17 @@
-"""Applies the plan of a deployment: `stackd` gets all steps at once, Docker Swarm one by one."""
+"""Applies the plan of a deployment: the managers get all steps in one request."""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from types import MappingProxyType
 
 import msgspec
 
 from stack.deploy.events import ObjectEvent, ScaleEvent
-from stack.deploy.planning.file_versions import rename_credential_spec
-from stack.deploy.planning.plan import ObservedStack, Step, updated_spec
+from stack.deploy.planning.plan import Step
 from stack.deploy.previews import preview_request
 from stack.engine.client import EngineClient
-from stack.engine.payloads import FileKind, Json
+from stack.engine.payloads import Json
 from stack.engine_api.extensions import dependencies_of
 from stack.errors import OutOfSequence
-from stack.translate.json_members import plain
 from stack.translate.stack_spec import StackSpec
-
-FileIds = dict[FileKind, dict[str, str]]
 
 
 class Applied(msgspec.Struct, frozen=True):
@@ -24,105 +19,25 @@ class Applied(msgspec.Struct, frozen=True):
 
     service_ids: tuple[str, ...]
     warnings: tuple[str, ...]
-    revision: int = 0  # 0 where the server keeps none
+    revision: int = 0
     is_watched: bool = False  # the managers decide whether it has succeeded
     changed_ids: tuple[str, ...] = ()  # of services that a revision has created or updated
 
 
-def apply(
+def keep(
     client: EngineClient,
     steps: Sequence[Step],
-    observed: ObservedStack,
     notify: Callable[[ObjectEvent | ScaleEvent], None],
-    *,
-    logins: Mapping[str, str] = MappingProxyType({}),
-    exact: bool = False,
+    logins: Mapping[str, str],
 ) -> Applied:
-    """Send the steps, which are no removals, one after the other.
-
-    `notify` is called with each object before its request is sent.  `logins` has encoded registry
-    logins by service name; unchanged services get theirs too, as it may be newer than the stored
-    one. If another client has changed a service since it was read, the file overrides that change,
-    unless the deployment is to be `exact`.
-
-    Raises:
-        OutOfSequence: see `exact`; the earlier steps stay applied.
-        EngineError: the API refused a step; the earlier ones stay applied.
-    """
-    ids = file_ids(observed)
-    services: list[str] = []
-    warnings: list[str] = []
-    followers = _restarted_with_dependencies(steps)
+    """Notify of unchanged services, and send their logins, which may be newer than those in use."""
     for step in steps:
-        _notify_of(step, followers, notify)
-        login = logins.get(step.name, "")
-        match step.action, step.kind:
-            case "create", "network":
-                warnings += client.create_network(step.request)[1]
-            case "create", "service":
-                service_id, service_warnings = client.create_service(
-                    with_file_ids(step.request, ids), login
-                )
-                services.append(service_id)
-                warnings += service_warnings
-            case "create", "secret" | "config" as kind:
-                ids[kind][step.name] = client.create_file(kind, step.request)
-            case "update", "service":
-                warnings += _update(client, step, ids, login, exact=exact)
-                services.append(step.object_id)
-            case "keep", _:
-                _send_login(client, step, login)
-                services.append(step.object_id)
-            case _:
-                _update_file(client, step)
-    return Applied(tuple(services), tuple(dict.fromkeys(warnings)))
+        notify(step.event)
+        _send_login(client, step, logins.get(step.name, ""))
+    return Applied(tuple(step.object_id for step in steps), warnings=())
 
 
-def _restarted_with_dependencies(steps: Sequence[Step]) -> dict[str, tuple[str, ...]]:
-    """Return each unchanged service that may restart, with the dependencies that cause that.
-
-    A dependency with `restart`, as ``links`` make one, passes its restart on to the service.
-    `steps` have the dependencies first, so one pass finds whole chains.
-    """
-    restarting: set[str] = set()
-    found = {}
-    for step in steps:
-        if step.kind != "service":
-            continue
-        if step.action == "update":
-            restarting.add(step.name)
-        elif step.action == "keep":
-            needed = dependencies_of(step.current["Spec"].get("Labels") or {})
-            causes = [name for name in needed if needed[name].restart and name in restarting]
-            if causes:
-                found[step.name] = tuple(causes)
-                restarting.add(step.name)
-    return found
-
-
-def _notify_of(
-    step: Step,
-    followers: Mapping[str, tuple[str, ...]],
-    notify: Callable[[ObjectEvent | ScaleEvent], None],
-) -> None:
-    """Send the event of a step, and another one if the step changes the number of replicas."""
-    event = step.event
-    if step.kind == "service" and step.name in followers:
-        event = msgspec.structs.replace(event, restarts_with=followers[step.name])
-    notify(event)
-    if step.action == "update" and step.kind == "service":
-        former = _replicas(step.current["Spec"])
-        wanted = _replicas(step.request)
-        if former is not None and wanted is not None and former != wanted:
-            notify(ScaleEvent(name=step.name, former=former, wanted=wanted))  # perhaps set by hand
-
-
-def _replicas(spec: Json) -> int | None:
-    mode = spec.get("Mode") or {}
-    return (mode["Replicated"] or {}).get("Replicas", 1) if "Replicated" in mode else None
-
-
-def apply_at_once(
+def apply(
     client: EngineClient,
     stack: str,
     steps: Sequence[Step],
@@ -196,24 +111,48 @@ def deployment_request(steps: Iterable[Step], logins: Mapping[str, str]) -> Json
     return request
 
 
-def file_ids(observed: ObservedStack) -> FileIds:
-    """Return the IDs of secrets and of configs by name."""
-    return {
-        "secret": {name: item["ID"] for name, item in observed.secrets.items()},
-        "config": {name: item["ID"] for name, item in observed.configs.items()},
-    }
+def _restarted_with_dependencies(steps: Sequence[Step]) -> dict[str, tuple[str, ...]]:
+    """Return each unchanged service that may restart, with the dependencies that cause that.
+
+    A dependency with `restart`, as ``links`` make one, passes its restart on to the service.
+    `steps` have the dependencies first, so one pass finds whole chains.
+    """
+    restarting: set[str] = set()
+    found = {}
+    for step in steps:
+        if step.kind != "service":
+            continue
+        if step.action == "update":
+            restarting.add(step.name)
+        elif step.action == "keep":
+            needed = dependencies_of(step.current["Spec"].get("Labels") or {})
+            causes = [name for name in needed if needed[name].restart and name in restarting]
+            if causes:
+                found[step.name] = tuple(causes)
+                restarting.add(step.name)
+    return found
 
 
-def with_file_ids(spec: Json, ids: FileIds) -> Json:
-    """Return a service's spec with the IDs of its secrets and configs."""
-    spec = plain(spec)
-    container = spec["TaskTemplate"]["ContainerSpec"]
-    for secret in container.get("Secrets", ()):
-        secret["SecretID"] = ids["secret"][secret["SecretName"]]
-    for config in container.get("Configs", ()):
-        config["ConfigID"] = ids["config"][config["ConfigName"]]
-    rename_credential_spec(spec, ids["config"])
-    return spec
+def _notify_of(
+    step: Step,
+    followers: Mapping[str, tuple[str, ...]],
+    notify: Callable[[ObjectEvent | ScaleEvent], None],
+) -> None:
+    """Send the event of a step, and another one if the step changes the number of replicas."""
+    event = step.event
+    if step.kind == "service" and step.name in followers:
+        event = msgspec.structs.replace(event, restarts_with=followers[step.name])
+    notify(event)
+    if step.action == "update" and step.kind == "service":
+        former = _replicas(step.current["Spec"])
+        wanted = _replicas(step.request)
+        if former is not None and wanted is not None and former != wanted:
+            notify(ScaleEvent(name=step.name, former=former, wanted=wanted))  # perhaps set by hand
+
+
+def _replicas(spec: Json) -> int | None:
+    mode = spec.get("Mode") or {}
+    return (mode["Replicated"] or {}).get("Replicas", 1) if "Replicated" in mode else None
 
 
 def _update_file(client: EngineClient, step: Step) -> None:
@@ -238,20 +177,3 @@ def _send_login(client: EngineClient, step: Step, login: str) -> None:
     except OutOfSequence:
         current = client.service(step.object_id)
         client.update_service(step.object_id, current["Version"]["Index"], current["Spec"], login)
-
-
-def _update(
-    client: EngineClient, step: Step, ids: FileIds, login: str, *, exact: bool
-) -> list[str]:
-    """Update a service and return the warnings; unless `exact`, override a concurrent change."""
-    version = step.current["Version"]["Index"]
-    spec = step.request
-    try:
-        return client.update_service(step.object_id, version, with_file_ids(spec, ids), login)
-    except OutOfSequence:
-        if exact:
-            raise
-        current = client.service(step.object_id)
-        version = current["Version"]["Index"]
-        spec = updated_spec(current, spec)
-        return client.update_service(step.object_id, version, with_file_ids(spec, ids), login)

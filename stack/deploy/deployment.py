@@ -8,8 +8,7 @@ What has not changed is not sent, and an unchanged stack needs no lock.  Everyth
 under the stack's lease, a lock that expires unless it is renewed.  Other clients may have changed
 the stack before the lease was granted, so the comparison is repeated under it.
 
-A server with revisions (`stackd`) applies all changes in one step or none.  Another server, such as
-Docker Swarm, gets one request per object; if one fails, the earlier ones stay applied.
+The managers apply all changes in one step or none.
 
 With `atomic` the managers watch the deployment and roll all services back if one fails, whether or
 not this process lives to see it.  Without it the client judges by the same rules
@@ -20,9 +19,9 @@ Volumes are backed up under the lease, before anything is changed (`volume_backu
 
 With `prune`, objects that the files no longer name are removed last, once all services run.  A
 pruned service whose published port a new service takes keeps the port until then. If the two cannot
-run side by side, or nobody waits, a server with revisions removes the old service in the same step
-as the changes. It does the same with a service whose storage another service takes over, and
-without `prune` it refuses such a deployment.
+run side by side, or nobody waits, the managers remove the old service in the same step as the
+changes. They do the same with a service whose storage another service takes over, and without
+`prune` they refuse such a deployment.
 """
 
 import contextlib
@@ -31,7 +30,7 @@ from typing import Protocol
 
 import msgspec
 
-from stack.deploy.apply import Applied, apply, apply_at_once, named_services
+from stack.deploy.apply import Applied, apply, keep, named_services
 from stack.deploy.data.incomplete_databases import settle_incomplete_databases
 from stack.deploy.data.path_table import (
     check_take_overs,
@@ -56,11 +55,10 @@ from stack.deploy.planning.plan import (
     Step,
     make_plan,
     outgoing_services,
-    replaced_writers,
     services_to_remove_first,
 )
 from stack.deploy.planning.plan_file import PlanFile, check_plan
-from stack.deploy.planning.stack_reader import adopt, read_stack, superseded_files
+from stack.deploy.planning.stack_reader import adopt, read_stack
 from stack.deploy.poller import Poller
 from stack.deploy.project_losses import project_losses
 from stack.deploy.stopping.removal import Removal
@@ -83,7 +81,6 @@ from stack.errors import (
     OutOfSequence,
     RolledBack,
     StackError,
-    UsageError,
 )
 from stack.translate.object_names import stack_label
 from stack.translate.stack_spec import StackSpec
@@ -184,7 +181,7 @@ class Deployment:
         if self._is_unchanged(found) and not has_other_work:
             self._wait_for_unchanged(found, lease_token="")
             self._wait_for_routes(found)
-            if found.removals or self._superseded(found.observed):
+            if found.removals:
                 with self._lock() as lease:
                     self._remove_surplus(lease, found)
             if self._client.consent != NO_CONSENT:  # without it, the comparison has refused them
@@ -218,8 +215,7 @@ class Deployment:
             self._check_accepted(found)  # a deployment that is refused must not discard data
             self._back_up(lease, found)  # a dump needs the services that `renew` stops
             self._options.renew(self._poller)
-        if lease.is_kept:
-            found = self._compare()  # another client may have deployed before it was granted
+        found = self._compare()  # another client may have deployed before it was granted
         if lease.was_waited_for:
             self._store(found)
         if self._options.data_from:
@@ -249,8 +245,7 @@ class Deployment:
         wanted = self._wanted
 
         def ask_for_default() -> list[str]:
-            is_wanted = lease.is_kept and not self._options.stack.no_backup
-            return default_volumes(client, wanted.name) if is_wanted else []
+            return [] if self._options.stack.no_backup else default_volumes(client, wanted.name)
 
         volumes = volumes_at_risk(wanted, found.observed, found.steps, ask_for_default)
         if volumes is None:
@@ -311,17 +306,14 @@ class Deployment:
 
     def _lock(self) -> StackLease:
         """Acquire the stack's lease, and switch to a poller that renews it."""
-        options = self._options.stack
         lease = StackLease.acquire(
             self._client,
             self._wanted.name,
             author(),
-            wait_s=options.wait_s,
+            wait_s=self._options.stack.wait_s,
             poller=self._poller,
             report=self._options.report_wait,
         )
-        if options.atomic and not lease.is_kept:
-            raise UsageError("--atomic: the server keeps no revisions of stacks; stackd does")
         self._poller = lease.poller
         return lease
 
@@ -330,7 +322,7 @@ class Deployment:
 
         Notifies of each service, and sends logins, which may be newer than the ones in use.
         """
-        applied = self._apply_each(found, exact=False)
+        applied = keep(self._client, found.steps, self._notify, self._logins())
         self._service_ids = applied.service_ids
         record_paths(self._client, self._described)
         pruned = pruning_warnings(self._client, self._described, found.removals)
@@ -348,7 +340,7 @@ class Deployment:
             self._wait(applied, self._list_ended(), revision=revision, is_new=False)
 
     def _shown_stack(self) -> Json:
-        """Return the stack as the managers show it; {} if the server keeps no revisions."""
+        """Return the stack as the managers show it; {} if they do not."""
         with contextlib.suppress(StackError):
             return self._client.stack(self._wanted.name)
         return {}
@@ -438,30 +430,19 @@ class Deployment:
         try_steps(self._client, self._described, steps, prune=self._prunes, logins=logins).check()
 
     def _apply(self, lease: StackLease, found: Comparison) -> tuple[Applied, Comparison]:
-        """Send the changes, in one step if the server can."""
-        is_exact = self._options.plan is not None
-        if not lease.is_kept:
-            writers = self._warn_of_replaced_writers(found)
-            self._removal(self._options.waiting.timeout_s).stop_services(writers)
-            applied = self._apply_each(found, exact=is_exact)
-        else:
-            try:
-                applied = self._apply_at_once(lease, found)
-            except OutOfSequence:
-                if is_exact:
-                    raise
-                found = self._compare()  # the files override the change of another client
-                applied = self._apply_at_once(lease, found)
+        """Send the changes; unless a saved plan limits them, they override another client's."""
+        try:
+            applied = self._send(lease, found)
+        except OutOfSequence:
+            if self._options.plan is not None:
+                raise
+            found = self._compare()
+            applied = self._send(lease, found)
         for warning in (*found.observed.other_volumes, *applied.warnings):
             self._notify(WarningEvent(message=warning))
         return applied, found
 
-    def _apply_each(self, found: Comparison, *, exact: bool) -> Applied:
-        steps = found.steps
-        logins = self._logins()
-        return apply(self._client, steps, found.observed, self._notify, logins=logins, exact=exact)
-
-    def _apply_at_once(self, lease: StackLease, found: Comparison) -> Applied:
+    def _send(self, lease: StackLease, found: Comparison) -> Applied:
         """Send all changes in one request, with the services that must make way for them.
 
         An outgoing service keeps its published port until its successor runs. Any other service
@@ -492,25 +473,10 @@ class Deployment:
             inputs = inputs_after(self._described, found.observed, steps, former)
             about["Inputs"] = msgspec.to_builtins(inputs)
         logins = self._logins()
-        applied = apply_at_once(self._client, name, found.steps, self._notify, logins, about)
+        applied = apply(self._client, name, found.steps, self._notify, logins, about)
         if ends_lease:
             lease.is_held = False  # the server has released it with the deployment
         return applied
-
-    def _warn_of_replaced_writers(self, found: Comparison) -> list[Step]:
-        """Warn of services that are no longer in the files and write where another service will.
-
-        Returns the steps that remove them if the deployment prunes. This is for Docker Swarm, as
-        stackd finds such services by itself.
-        """
-        writers = list(replaced_writers(found.steps, found.observed))
-        for step, text in writers:
-            if self._prunes:
-                consequence = f"so {step.name} is removed first"
-            else:
-                consequence = f"which can destroy a database: --prune removes {step.name}"
-            self._notify(WarningEvent(message=f"{text}, {consequence}"))
-        return [step for step, _ in writers] if self._prunes else []
 
     def _watch_request(self, removals: Sequence[Step]) -> Json | None:
         """Return what the managers need to watch the deployment, None if they do not."""
@@ -587,26 +553,14 @@ class Deployment:
 
     def _remove_surplus(self, lease: StackLease, found: Comparison) -> None:
         """Remove what the files no longer name, and record that as a revision."""
-        if lease.is_kept:  # the cluster removes secrets and configs once no revision needs them
-            removals = [one for one in found.removals if one.kind in _PRUNED_AT_ONCE]
-        else:
-            removals = [*found.removals, *self._superseded(found.observed)]
+        removals = [step for step in found.removals if step.kind in _PRUNED_AT_ONCE]
         if not removals:
             return
+        name = self._wanted.name
         timeout_s = self._waiting.timeout_s if self._waiting else _PRUNE_TIMEOUT_S
-        self._removal(timeout_s).remove(removals, at_once=lease.is_kept)
-        if lease.is_kept:
-            request = {"Lease": lease.token, "Author": author(), "Message": PRUNED}
-            self._client.deploy_stack(self._wanted.name, request)
-
-    def _removal(self, timeout_s: float) -> Removal:
-        return Removal(self._client, self._wanted.name, timeout_s, self._notify, self._poller)
-
-    def _superseded(self, observed: ObservedStack) -> list[Step]:
-        """Return the removals of versions of secrets and configs that no service uses any more."""
-        if self._waiting is None:  # services may still use the former versions
-            return []
-        return superseded_files(self._client, self._wanted, observed)
+        Removal(self._client, name, timeout_s, self._notify, self._poller).remove(removals)
+        request = {"Lease": lease.token, "Author": author(), "Message": PRUNED}
+        self._client.deploy_stack(name, request)
 
     def _add_all_refusals(self, found: Comparison, error: StackError) -> None:
         """Change an error that has only the managers' first refusal, so that it names all of them.

@@ -1,7 +1,7 @@
 """The lock of a deployment: a lease that keeps other clients from changing the stack.
 
 A lease is short and renewed while the deployment goes on, so that it expires soon after its client
-was killed.  Servers that keep no stacks, such as Docker Swarm, have no leases.
+was killed.
 """
 
 import contextlib
@@ -12,7 +12,7 @@ from typing import Self
 
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
-from stack.errors import Conflict, EngineError, EngineUnreachable, NotFound, Unavailable
+from stack.errors import Conflict, EngineError, EngineUnreachable, Unavailable
 
 LEASE_S = 30
 _RENEW_AFTER_S = 10.0
@@ -42,7 +42,7 @@ class StackLease:
         self._poller = poller
         self._renewed = 0.0
         self.is_held = False  # false also once the server has released it with a deployment
-        self.token = ""  # proves the lease to the server; "" if it keeps no stacks
+        self.token = ""  # proves the lease to the server
         self.was_waited_for = False  # another client held the lease first
 
     @classmethod
@@ -68,8 +68,6 @@ class StackLease:
         while True:
             try:
                 granted = client.lease_stack(stack, holder, LEASE_S)
-            except NotFound:
-                break
             except Conflict:
                 if poller.now() - started >= wait_s:
                     raise
@@ -90,11 +88,6 @@ class StackLease:
         return lease
 
     @property
-    def is_kept(self) -> bool:
-        """Whether the server keeps revisions of stacks, and so has granted a real lease."""
-        return bool(self.token)
-
-    @property
     def poller(self) -> Poller:
         """A poller that renews the lease while it sleeps."""
         return self._poller._replace(sleep=self._sleep)
@@ -107,7 +100,7 @@ class StackLease:
         """
         self._poller.sleep(seconds)
         now = self._poller.now()
-        if self.token and now - self._renewed >= _RENEW_AFTER_S:
+        if now - self._renewed >= _RENEW_AFTER_S:
             with contextlib.suppress(EngineUnreachable, Unavailable):  # the next attempt comes soon
                 self._client.lease_stack(self._stack, self._holder, LEASE_S, self.token)
                 self._renewed = now

@@ -13,7 +13,7 @@ from stack.compose.types import Compose
 from stack.deploy.events import PreviewEvent
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
-from stack.errors import NotFound, StackError, UsageError
+from stack.errors import NotFound, NotStackd, StackError, UsageError
 
 _RENEWALS_IN_A_LIFETIME: Final = 4
 """A preview outlives two renewals that fail, as they do while the managers elect a leader."""
@@ -83,10 +83,16 @@ class KeptPreview:
 
 
 def find_preview(client: EngineClient, stack: str) -> Json | None:
-    """Return the member ``Preview`` of a stack; None for another stack, or for none."""
+    """Return the member ``Preview`` of a stack; None for another stack, or for none.
+
+    Raises:
+        NotStackd: commands that deploy or remove ask this first, and so refuse a Docker Swarm.
+    """
     try:
         found: Json | None = client.stack(stack).get("Preview")
-    except NotFound:  # also from Docker Swarm
+    except NotStackd:
+        raise
+    except NotFound:
         return None
     return found
 
@@ -99,23 +105,20 @@ def lifetime_of(client: EngineClient, stack: str) -> float:
 
 
 def check_kind(compose: Compose, connect: Callable[[], EngineClient]) -> None:
-    """Refuse the plain files for a preview, and a preview for a server that would never remove it.
+    """Refuse the plain files for a preview, and a server that is not stackd.
 
     Raises:
         UsageError: the stack is a preview, and the project was not loaded as one.
-        StackError: the project was, and the server has no previews.
+        NotStackd: the server is a Docker Engine.
     """
     name = compose.name
-    if compose.is_preview:
-        if not connect().keeps_stacks(name):
-            raise StackError(
-                f"--preview: the server would never remove {name}, as previews need stackd"
-            )
-        return
-    lifetime_s = 0.0
-    with suppress(StackError):  # a later request reports that, after the mistakes in the files
+    try:
         lifetime_s = lifetime_of(connect(), name)
-    if lifetime_s:
+    except NotStackd:
+        raise
+    except StackError:  # a later request reports that, after the mistakes in the files
+        return
+    if lifetime_s and not compose.is_preview:
         raise UsageError(
             f"{name} is a preview, and the files as they stand may share things with production:"
             " add --preview, or choose another name for an ordinary stack"

@@ -24,7 +24,7 @@ from stack.errors import EngineError, StackError, Unaccepted
 from stack.translate.stack_spec import StackSpec
 
 _NOT_ASKED = (
-    "the managers have not tried the deployment, as that needs stackd and permission to "
+    "the managers have not tried the deployment, as that needs permission to "
     "deploy: they may still refuse it for ports or subnets in use, or for a deploy token's limits"
 )
 

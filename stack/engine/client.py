@@ -11,14 +11,16 @@ import base64
 import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote
 
 from stack.engine.connection import Connection
 from stack.engine.containers import Containers
+from stack.engine.endpoint import GET_A_CLUSTER
 from stack.engine.payloads import FileKind, Json, Named, Network, Node, Service, Task
 from stack.engine_api import well_known
-from stack.errors import EngineError, NotFound, OutOfSequence, StackError
+from stack.engine_api.docker_phrases import PAGE_NOT_FOUND
+from stack.errors import EngineError, NotFound, NotStackd, OutOfSequence, StackError
 
 if TYPE_CHECKING:
     from stack.engine.log_lines import LogLine
@@ -28,6 +30,13 @@ Filters = Mapping[str, str | Sequence[str]]
 
 _BLOB_TIMEOUT_S = 60.0
 """A manager that sends nothing of a blob for so long has stalled."""
+
+_INSTEAD_OF_SWARM: Final = (
+    "For a Docker Swarm there, use `docker stack deploy` and Docker's other commands. To move its"
+    ' stacks to Stackyard, use `stack import`: see "Coming from Docker Swarm" in the'
+    " manual.\n"
+    f"If you have no cluster yet, {GET_A_CLUSTER}."
+)
 
 
 class EngineClient(Connection):
@@ -254,29 +263,26 @@ class EngineClient(Connection):
 
     def stack(self, stack: str) -> Json:
         """Return a stack: its revision, services, lease and last rollout."""
-        return self.request("GET", f"/stacks/{quote(stack, safe='')}")
+        return self._of_stack("GET", stack)
 
     def stack_images(self, stack: str, data_from: str = "") -> Json:
-        """Return a stack's Databases, DataImages and ProfileImages; {} from Docker Swarm."""
+        """Return a stack's Databases, DataImages and ProfileImages."""
         query = {"images": "true"}
         if data_from:
             query["data-from"] = data_from
-        try:
-            return self.request("GET", f"/stacks/{quote(stack, safe='')}", query)
-        except NotFound:
-            return {}
+        return self._of_stack("GET", stack, "", query)
 
     def stack_history(self, stack: str) -> list[Json]:
         """List the revisions of a stack, newest first."""
-        return self._list(f"/stacks/{quote(stack, safe='')}/revisions")
+        return self._of_stack("GET", stack, "/revisions") or []
 
     def stack_revision(self, stack: str, number: int, *, present: bool = False) -> Json:
         """Return a revision with the specs of its services.
 
         With `present` the response also has the specs that the services have now.
         """
-        path = f"/stacks/{quote(stack, safe='')}/revisions/{number}"
-        return self.request("GET", path, {"present": "true"} if present else None)
+        query = {"present": "true"} if present else None
+        return self._of_stack("GET", stack, f"/revisions/{number}", query)
 
     def deploy_stack(self, stack: str, request: Json) -> Json:
         """Create and update the objects of a stack in one transaction.
@@ -288,10 +294,10 @@ class EngineClient(Connection):
             OutOfSequence: a service has changed.
             Conflict: another client is deploying the stack, or a name is in use.
         """
-        return self.request("POST", f"/stacks/{quote(stack, safe='')}/deploy", body=request)
+        return self._of_stack("POST", stack, "/deploy", body=request)
 
     def try_stack(self, stack: str, request: Json, *, checks_images: bool = False) -> Json | None:
-        """Return what `deploy_stack` would refuse and warn of; None if the server cannot tell.
+        """Return what `deploy_stack` would refuse and warn of; None with read-only access.
 
         Raises:
             EngineError: with `checks_images`, the deploy token may not run one of the images.
@@ -299,13 +305,9 @@ class EngineClient(Connection):
         query = {"nodes": "true"}
         if checks_images:
             query["images"] = "true"
-        path = f"/stacks/{quote(stack, safe='')}"
-        try:
-            if not self.request("GET", path, {"try": "true"}).get("CanTry"):
-                return None
-            return self.request("POST", f"{path}/try", query, request)
-        except NotFound:  # from Docker Swarm
+        if self.hides_values(stack):
             return None
+        return self._of_stack("POST", stack, "/try", query, request)
 
     def keeps_stacks(self, stack: str) -> bool:
         """Whether the server is stackd. Unlike `is_stackd`, this asks what a deploy token may."""
@@ -325,26 +327,25 @@ class EngineClient(Connection):
 
     def _abilities(self, stack: str) -> Json:
         try:
-            return self.request("GET", f"/stacks/{quote(stack, safe='')}", {"try": "true"})
+            return self._of_stack("GET", stack, "", {"try": "true"})
         except NotFound:
             return {}
 
     def keep_preview(self, stack: str, request: Json) -> Json:
         """Begin a preview, or move its expiry; returns the stack's member ``Preview``."""
-        return self.request("POST", f"/stacks/{quote(stack, safe='')}/preview", body=request)
+        return self._of_stack("POST", stack, "/preview", body=request)
 
     def remove_preview(self, stack: str) -> None:
         """Have the cluster begin to remove a preview with all its data."""
-        self.request("DELETE", f"/stacks/{quote(stack, safe='')}/preview")
+        self._of_stack("DELETE", stack, "/preview")
 
     def roll_back_stack(self, stack: str, request: Json) -> Json:
         """Roll back a stack to a revision; returns and raises the same as `deploy_stack`."""
-        return self.request("POST", f"/stacks/{quote(stack, safe='')}/rollback", body=request)
+        return self._of_stack("POST", stack, "/rollback", body=request)
 
     def remove_from_stack(self, stack: str, ids: Json, *, prune: bool) -> None:
         """Remove these objects of a stack, all or none; `prune` audits that as a prune."""
-        path = f"/stacks/{quote(stack, safe='')}/remove"
-        self.request("POST", path, {"prune": "true" if prune else None}, ids)
+        self._of_stack("POST", stack, "/remove", {"prune": "true" if prune else None}, ids)
 
     def lease_stack(self, stack: str, holder: str, seconds: int, token: str = "") -> Json:
         """Acquire the lease of a stack, or renew it with its `token`; returns the lease.
@@ -353,15 +354,27 @@ class EngineClient(Connection):
             Conflict: another client has the lease.
         """
         request = {"Holder": holder, "Seconds": seconds, "Token": token}
-        return self.request("POST", f"/stacks/{quote(stack, safe='')}/lease", body=request)
+        return self._of_stack("POST", stack, "/lease", body=request)
 
     def release_stack(self, stack: str, token: str) -> None:
         """Release the lease of a stack."""
-        self.request("DELETE", f"/stacks/{quote(stack, safe='')}/lease", {"token": token})
+        self._of_stack("DELETE", stack, "/lease", {"token": token})
 
     def break_lease(self, stack: str) -> None:
         """Release the lease of a stack even if another client has it."""
-        self.request("DELETE", f"/stacks/{quote(stack, safe='')}/lease", {"force": "true"})
+        self._of_stack("DELETE", stack, "/lease", {"force": "true"})
+
+    def _of_stack(
+        self, method: str, stack: str, rest: str = "", query: Json | None = None, body: Any = None
+    ) -> Any:
+        """Send a request to a route of a stack; a server without such routes raises `NotStackd`."""
+        try:
+            return self.request(method, f"/stacks/{quote(stack, safe='')}{rest}", query, body)
+        except NotFound as error:
+            if PAGE_NOT_FOUND not in str(error):
+                raise
+            text = f"{self.endpoint.url} is a Docker Engine, and this command needs stackd"
+            raise NotStackd(error.status, f"{text}\n{_INSTEAD_OF_SWARM}") from None
 
     # deploy tokens
 

@@ -92,11 +92,11 @@ class Preflight(msgspec.Struct):
 
 
 def _check_data(verdict: Verdict) -> None:
-    """Refuse where no guard protects the data: on a Docker Swarm, or if 0.7.0 warns of a loss."""
+    """Refuse if the managers were not asked, or if those of 0.7.0 warn of a loss."""
     if verdict.data_warnings is None:
         raise StackError(
-            "--protect-data: the managers cannot check this deployment's data, as that needs stackd"
-            " and permission to deploy: leave out --protect-data"
+            "--protect-data: the managers cannot check this deployment's data, as that needs"
+            " permission to deploy: leave out --protect-data"
         )
     if verdict.data_warnings:
         error = StackError("\n".join(verdict.data_warnings))

@@ -7,11 +7,10 @@ import contextlib
 import os
 import re
 from collections.abc import Callable
-from typing import Final
 
 from msgspec.structs import asdict, replace
 
-from stack.check.refusals import Refusal, refusals, translated
+from stack.check.refusals import refusals, translated
 from stack.cli.projects.recorded_files import check_override
 from stack.compose.loader import Loaded
 from stack.compose.path_choices import PathChoices
@@ -23,18 +22,9 @@ from stack.deploy.preview_memory import with_memory_limits
 from stack.deploy.previews import check_kind
 from stack.deploy.secrets.secret_values import with_secret_values
 from stack.engine.client import EngineClient
-from stack.errors import ComposeError, EngineUnreachable, StackError
-from stack.translate.object_names import full_name, scoped, stack_label
+from stack.errors import ComposeError, StackError
+from stack.translate.object_names import scoped, stack_label
 from stack.translate.stack_spec import PathTable, StackSpec
-
-_SWARM_SERVICE_NAME_LENGTH: Final = 63
-_SWARM_FILE_NAME_LENGTH: Final = 64
-"""The longest names of services, and of secrets and configs, that Docker Swarm accepts."""
-
-_NAME_BEYOND_SWARM = (
-    "with the stack's prefix, Docker Swarm allows a service 63 characters without dots, and a "
-    "secret or config 64: rename it"
-)
 
 
 def deployable(loaded: Loaded, connect: Callable[[], EngineClient], *, strict: bool) -> StackSpec:
@@ -82,10 +72,9 @@ def stack_of(loaded: Loaded, connect: Callable[[], EngineClient], *, strict: boo
 
     Raises:
         ComposeError: the API cannot express a setting, or a mounted path cannot be deployed.
-        StackError: the stack is a preview and the project is not, or the server has no previews.
+        StackError: the stack is a preview and the project is not, or the server is not stackd.
     """
     check_kind(loaded.compose, connect)
-    _refuse_names_beyond_swarm(loaded, connect)
     if any(os.path.realpath(file.path) != file.path for file in loaded.named_files):
         from stack.cli.projects.project_paths import (
             check_linked_files,  # other projects do not need it
@@ -157,47 +146,10 @@ def apply_rules(wanted: StackSpec, connect: Callable[[], EngineClient]) -> None:
     refused = found
     if found:
         with contextlib.suppress(StackError):  # the files have to be fixed all the same
-            refused = _refused_there(connect(), wanted, found)
+            # The managers tolerate settings that running services already have.
+            present = connect().services({"label": stack_label(wanted.name)})
+            refused = refusals(wanted, (service["Spec"] for service in present))
     fatal = set(refused)
     report((str(one) for one in found if one not in fatal), strict=False)
     if refused:
         raise ComposeError("\n".join(map(str, refused)))
-
-
-def _refused_there(client: EngineClient, wanted: StackSpec, found: list[Refusal]) -> list[Refusal]:
-    """Return those of the `found` refusals that hold for this server.
-
-    Docker Swarm may accept what only stackd refuses. stackd tolerates settings that running
-    services already have.
-    """
-    components = {one["Name"] for one in client.version().get("Components") or ()}
-    if "stackd" not in components:
-        return [one for one in found if not one.is_of_stackd]
-    present = client.services({"label": stack_label(wanted.name)})
-    return refusals(wanted, (one["Spec"] for one in present))
-
-
-def _refuse_names_beyond_swarm(loaded: Loaded, connect: Callable[[], EngineClient]) -> None:
-    """Refuse names that only stackd accepts, if the server is Docker Swarm."""
-    keys = _keys_beyond_swarm(loaded)
-    with contextlib.suppress(EngineUnreachable):  # that is reported after mistakes in the files
-        if keys and not connect().keeps_stacks(loaded.compose.name):
-            from stack.check.compose_keys import place_of_key
-
-            places = (f"{place_of_key(loaded.root, key).mark}: {key}" for key in keys)
-            raise ComposeError("\n".join(f"{place}: {_NAME_BEYOND_SWARM}" for place in places))
-
-
-def _keys_beyond_swarm(loaded: Loaded) -> list[str]:
-    """Return the keys, such as "services.web.v2", whose names Docker Swarm refuses."""
-    compose = loaded.compose
-    keys = []
-    for service in compose.services:
-        is_too_long = len(scoped(compose.name, service.name)) > _SWARM_SERVICE_NAME_LENGTH
-        if "." in service.name or is_too_long:
-            keys.append(f"services.{service.name}")
-    for section, files in (("secrets", compose.secrets), ("configs", compose.configs)):
-        for key, file in files.items():
-            if len(full_name(compose.name, file)) > _SWARM_FILE_NAME_LENGTH:
-                keys.append(f"{section}.{key}")
-    return keys

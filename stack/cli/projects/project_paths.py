@@ -20,7 +20,6 @@ from msgspec.structs import replace
 
 from stack.check.refusals import translated
 from stack.compose.loader import Loaded
-from stack.compose.path_choices import PathChoices
 from stack.compose.tree import fail
 from stack.compose.types import Compose
 from stack.console.project import report
@@ -31,7 +30,7 @@ from stack.engine_api.file_comparison import Comparison
 from stack.engine_api.host_paths import is_within, may_hold_data
 from stack.engine_api.packs import PACKS_LABEL
 from stack.engine_api.project_files import Archive, pack_archive
-from stack.errors import ComposeError, EngineError, NotFound, UsageError
+from stack.errors import ComposeError, EngineError, NotFound
 from stack.project_files.cluster import NodeAway
 from stack.project_files.content import Packed, Written
 from stack.project_files.decision import UNTRUSTED_LINK, decide
@@ -58,9 +57,6 @@ def stack_with_paths(
     Raises:
         ComposeError: a path cannot be deployed, or with `strict` there is a warning.
     """
-    if not client.keeps_stacks(loaded.compose.name):
-        _warn_of_bind_mounts(loaded)
-        return translated(loaded)
     layout = laid_out(loaded, client, is_remote=is_remote)
     compose = mounted(layout)
     _report(layout, strict=strict)
@@ -96,8 +92,7 @@ def check_linked_files(loaded: Loaded, client: EngineClient) -> None:
         ComposeError: the link leads out of a directory to which containers write.
     """
     written = {use.local for use in uses_in(loaded.compose) if use.is_written}
-    if client.keeps_stacks(loaded.compose.name):
-        written |= _facts(client, loaded.compose.name).written
+    written |= _facts(client, loaded.compose.name).written
     apart = Written(frozenset(one for one in written if not is_within(loaded.directory, one)))
     disk = ProjectDisk(loaded.directory, loaded.root.mark.file)
     for file in loaded.named_files:
@@ -160,25 +155,6 @@ def _send_packs(client: EngineClient, stack: str, packs: Sequence[Packed]) -> No
     from stack.features.registry.packs import send_packs  # few deployments need it
 
     send_packs(client, stack, packs)
-
-
-def _warn_of_bind_mounts(loaded: Loaded) -> None:
-    """Warn that relative paths stay bind mounts, for a server that takes no project files.
-
-    Options and x-stack settings that need such files are refused.
-    """
-    uses = [one for one in uses_in(loaded.compose) if one.mount.project and not one.is_on_hosts]
-    uses = [one for one in uses if one.is_enabled]
-    lack = "the server takes no files of a project, as it is not stackd"
-    if loaded.choices != PathChoices():
-        raise UsageError(f"{lack}: leave out the options about mounted paths")
-    for use in (one for one in uses if one.wants_volume or one.path.is_on_hosts is False):
-        raise ComposeError(f"{use.path.mark}: {use.path.key}.x-stack: {lack}: use a named volume")
-    relative = [one for one in uses if one.path.is_relative]
-    if relative:
-        use = relative[0]
-        text = f"{lack}, so relative paths stay bind mounts: a task needs {use.local} on its node"
-        report([f"{use.path.mark}: {use.path.key}: {text}"], strict=False)
 
 
 def _facts(client: EngineClient, stack: str) -> Facts:

@@ -4,7 +4,6 @@ import contextlib
 import json
 import math
 import os
-from http import HTTPStatus
 from itertools import zip_longest
 from typing import Final, NamedTuple
 
@@ -12,7 +11,7 @@ import click
 from click.core import ParameterSource
 
 from stack.cli.stacks.service_ends import wait_for_ends
-from stack.console.command_context import if_unsupported, pass_client
+from stack.console.command_context import pass_client
 from stack.console.confirmation import confirm, yes_option
 from stack.console.consent import accept_option
 from stack.console.image_options import login_option
@@ -51,7 +50,7 @@ from stack.engine.registry_logins import RegistryLogins
 from stack.engine_api.project_files import shown_path
 from stack.engine_api.stopping import is_stopped
 from stack.engine_api.wording import name_some
-from stack.errors import NotFound, StackError, UsageError
+from stack.errors import StackError, UsageError
 from stack.help_layout import SectionedCommand
 from stack.translate.object_names import stack_label
 
@@ -61,7 +60,6 @@ _SHOWN_DIGEST_LENGTH: Final = 7
 _SHOWN_PATHS: Final = 3
 """More paths would not fit a row of the table."""
 
-_NO_REVISIONS = "the server does not support stack revisions: connect to stackd"
 _COLUMNS = table_columns(
     "Revision", "Age", "Author=BY", "Message=NOTE", "Services", "NewImages=IMAGES"
 )
@@ -81,11 +79,10 @@ def history(client: EngineClient, stack: str, *, revision: int | None, listing: 
     Contents of files, secrets and configs are not shown.
     """
     refuse_service(client, stack, "history", takes_stack=True)
-    with if_unsupported(NotFound(HTTPStatus.NOT_FOUND, _NO_REVISIONS)):
-        if revision is not None:
-            say(json.dumps(client.stack_revision(stack, revision), indent=2))
-            return
-        found = client.stack_history(stack)
+    if revision is not None:
+        say(json.dumps(client.stack_revision(stack, revision), indent=2))
+        return
+    found = client.stack_history(stack)
     if listing.form == "json":
         say(json.dumps(found, indent=2))
         return
@@ -241,17 +238,16 @@ def rollback(
         label = {"label": stack_label(stack)}
         earlier_services = client.services(label)
         request = {"Revision": revision, "Author": author(), "Lease": lease.token}
-        with if_unsupported(NotFound(HTTPStatus.NOT_FOUND, _NO_REVISIONS)):
-            if with_login:
-                logins = RegistryLogins(os.environ, lambda text: report([text], strict=False))
-                revisions = client.stack_history(stack)
-                images = {service["Image"] for one in revisions for service in one["Services"]}
-                request["RegistryAuth"] = {image: logins.encoded(image) for image in images}
-            if plan is None:
-                done = _send_rollback(client, stack, request)
-            else:
-                request["Revision"] = plan.revision
-                done = roll_back_in_job(client, plan, request, lease, output.show)
+        if with_login:
+            logins = RegistryLogins(os.environ, lambda text: report([text], strict=False))
+            revisions = client.stack_history(stack)
+            images = {service["Image"] for one in revisions for service in one["Services"]}
+            request["RegistryAuth"] = {image: logins.encoded(image) for image in images}
+        if plan is None:
+            done = _send_rollback(client, stack, request)
+        else:
+            request["Revision"] = plan.revision
+            done = roll_back_in_job(client, plan, request, lease, output.show)
         if plan is not None:
             afterwards.enter_context(past_cancelling(output.show))
         for warning in done.warnings:
@@ -295,10 +291,9 @@ def _confirmed_plan(
         if data.is_partial or data.dry_run:
             raise UsageError("--partial and --dry-run require --with-data")
         return None
-    with if_unsupported(NotFound(HTTPStatus.NOT_FOUND, _NO_REVISIONS)):
-        plan = plan_data_rollback(
-            client, stack, revision, no_backup=data.no_backup, is_partial=data.is_partial
-        )
+    plan = plan_data_rollback(
+        client, stack, revision, no_backup=data.no_backup, is_partial=data.is_partial
+    )
     for sentence in plan.consequences:
         output.show(WarningEvent(message=sentence))
     confirm(

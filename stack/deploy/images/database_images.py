@@ -14,7 +14,7 @@ from stack.translate.object_names import full_image
 
 
 class DatabaseImages:
-    """The databases that the managers know in a stack; Docker Swarm knows none."""
+    """The databases that the managers know in a stack."""
 
     def __init__(self, records: Iterable[Json] = ()) -> None:
         """Take the ``Databases`` of `EngineClient.stack_images`, with the preferred ones first."""

@@ -53,7 +53,7 @@ class SparingLookup(NamedTuple):
     """A lookup that asks a registry only for missing images, or with "never" not at all."""
 
     pull: Pull
-    pushed: Lookup  # asks no registry, unless the server is Docker Swarm
+    pushed: Lookup  # asks no registry
     anywhere: Lookup
     observed: ObservedStack
     local: Local

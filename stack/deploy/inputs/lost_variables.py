@@ -43,8 +43,6 @@ def lost_variables(
     """
     stack = reading.resolved.name
     known = remembered(client, stack)
-    if known.inputs is None and not (known.is_kept or client.keeps_stacks(stack)):
-        return  # Docker Swarm never has a record, so each edit of a default would be refused
     comparison = _Comparison(client, reading, steps, known.inputs)
     yield from comparison.of_compose_files(rebuilt)
     yield from comparison.of_service_files()

@@ -28,7 +28,7 @@ _UNNAMED: Final = (STDIN_NAME, "/dev/", "/proc/")
 class Remembered(NamedTuple):
     """What a server knows of the inputs of a stack's running revision."""
 
-    is_kept: bool = False  # Docker Swarm and the managers of 0.7.0 store none
+    is_kept: bool = False  # the managers of 0.7.0 store none
     inputs: DeploymentInputs | None = None
 
 

@@ -1,4 +1,4 @@
-"""Names the versions of a stack's secrets and configs, and finds those that are superseded.
+"""Names the versions of a stack's secrets and configs.
 
 A changed content becomes a new object, an unchanged one reuses the old.  Labels name the object
 that a version belongs to and its digest, since the content of a secret cannot be read back;
@@ -8,12 +8,12 @@ that a version belongs to and its digest, since the content of a secret cannot b
 import base64
 import functools
 import hashlib
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 import msgspec
 
-from stack.engine.payloads import Json, Named, Service
+from stack.engine.payloads import Json, Named
 from stack.engine_api.content_digest import content_digest, versioned_name
 from stack.engine_api.project_files import PATH_DIGESTS_LABEL, archived_paths, pack, unpack_archive
 from stack.engine_api.well_known import CONTENT_LABEL, NAMESPACE_LABEL, VERSION_LABEL
@@ -65,24 +65,6 @@ def with_versions(wanted: StackSpec, secrets: Files, configs: Files) -> StackSpe
         configs=tuple(new_configs),
         services=tuple(_with_renamed_references(spec, names) for spec in wanted.services),
     )
-
-
-def superseded(requests: Collection[Json], files: Files) -> Iterator[Named]:
-    """Yield the older versions of the secrets or configs that `requests` create."""
-    bases = {base_of(request) for request in requests}
-    present = {request["Name"] for request in requests}
-    for name, item in sorted(files.items()):
-        if name not in present and any(is_version_of(item, base) for base in bases):
-            yield item
-
-
-def used_files(service: Service) -> Iterator[str]:
-    """IDs of the secrets and configs that a service refers to, or would after a rollback."""
-    for spec in (service["Spec"], service.get("PreviousSpec") or {}):
-        container = (spec.get("TaskTemplate") or {}).get("ContainerSpec") or {}
-        for kind in ("Secret", "Config"):
-            for reference in container.get(f"{kind}s") or ():
-                yield str(reference.get(f"{kind}ID", ""))
 
 
 def has_known_content(item: Named) -> bool:

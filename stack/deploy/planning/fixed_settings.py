@@ -3,7 +3,7 @@
 `stack_reader` reads the objects. Deployments and comparisons show the sentences as warnings.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import ip_network
 from typing import Final
 
@@ -23,28 +23,16 @@ _ANOTHER_NETWORK: Final = (
 )
 
 
-def other_networks(
-    wanted: Iterable[Json], networks: Iterable[Network], is_stackd: Callable[[], bool]
-) -> Iterator[str]:
+def other_networks(wanted: Iterable[Json], networks: Iterable[Network]) -> Iterator[str]:
     """Yield a sentence for each setting in which a network differs from the file."""
     present: dict[str, Json] = {network["Name"]: dict(network) for network in networks}
     for request in wanted:
         if (current := present.get(request["Name"])) is not None:
             for text in _network_differences(current, request):
                 yield f"network {request['Name']} {text}: {_ANOTHER_NETWORK}"
-            if _has_encryption_option(request) and not _is_encrypted(current, is_stackd):
+            # A stored network may have the option and no encryption.
+            if _has_encryption_option(request) and not current.get("Encryption"):
                 yield f"network {request['Name']} stays not encrypted: {_ANOTHER_NETWORK}"
-        if PORT_OPTIONS & _options(request).keys() and not is_stackd():
-            yield f"network {request['Name']}: Docker Swarm ignores its options that limit ports"
-
-
-def _is_encrypted(network: Json, is_stackd: Callable[[], bool]) -> bool:
-    """Whether a network is encrypted.
-
-    On Docker Swarm the option proves it. A stored network of stackd may have the option and no
-    encryption, so there only the member ``Encryption`` counts.
-    """
-    return bool(network.get("Encryption")) or (_has_encryption_option(network) and not is_stackd())
 
 
 def _has_encryption_option(network: Json) -> bool:

@@ -238,25 +238,6 @@ def outgoing_services(steps: Iterable[Step], removals: Iterable[Step]) -> frozen
     return frozenset(found)
 
 
-def replaced_writers(steps: Iterable[Step], observed: ObservedStack) -> Iterator[tuple[Step, str]]:
-    """Yield a removal and a sentence for each service whose storage another service takes over.
-
-    The old service is no longer in the file, and a service in the file begins to write to the same
-    volume or path. `stackd` finds such pairs itself (`cluster.commands.storage.second_writers`), so
-    this is for Docker Swarm.
-    """
-    named = {step.name: step for step in steps if step.kind == "service"}
-    for name, old in observed.services.items():
-        if name in named:
-            continue
-        for new in named.values():
-            gained = written_storage(new.request) - written_storage(new.current.get("Spec", {}))
-            if both := gained & written_storage(old["Spec"]):
-                text = f"services {name} and {new.name} both write to {min(both)}"
-                yield Step("remove", "service", name, current=old), text
-                break
-
-
 def _exclude_each_other(old: Json, new: Json) -> bool:
     shared = _published_addresses(old) & _published_addresses(new)
     on_nodes = _published_addresses(old, "host") | _published_addresses(new, "host")

@@ -14,12 +14,11 @@ from stack.deploy.planning.fixed_settings import (
     other_volumes,
     volume_mounts,
 )
-from stack.deploy.planning.plan import ObservedStack, Step
+from stack.deploy.planning.plan import ObservedStack
 from stack.deploy.planning.running_compose import project_of
 from stack.deploy.waiting.progress import is_given_up, may_resume
 from stack.engine.client import EngineClient
 from stack.engine.payloads import FileKind, Json, Named, Network, Service, Task
-from stack.engine_api.backup_policy import BACKUPS_LABEL
 from stack.engine_api.docker_phrases import ONLY_LABELS
 from stack.engine_api.project_files import archived_paths
 from stack.engine_api.volume_archive import BEING_FILLED, FIRST_FILL_LABEL
@@ -80,7 +79,6 @@ def read_stack(
     services = client.services({"label": label}, status=True)
     _refuse_other_storage(wanted, services)
     volumes = _volumes(client, wanted)
-    _check_backups(client, wanted)
     own = {request["Name"] for request in wanted.networks}
     networks = [  # a node's local network cannot serve as a wanted one, despite its label
         network
@@ -122,7 +120,7 @@ def read_stack(
         own_networks=frozenset(network["Name"] for network in networks),
         unchangeable=(
             *local,
-            *other_networks(wanted.networks, networks, client.is_stackd),
+            *other_networks(wanted.networks, networks),
             *other_modes(wanted.services, services),
         ),
         other_volumes=tuple(other_volumes(wanted.services, volumes)),
@@ -193,25 +191,6 @@ def _volumes(client: EngineClient, wanted: StackSpec) -> list[Json]:
     return []
 
 
-def _check_backups(client: EngineClient, wanted: StackSpec) -> None:
-    """Refuse to deploy to Docker Swarm, which would store the keys for backups and make none."""
-    mounts = _mounts(wanted.services)
-    asking = [one for one in mounts if BACKUPS_LABEL in _volume_labels(one)]
-    if not asking:
-        return
-    try:
-        client.volumes()
-    except NotFound:
-        raise StackError(
-            f"volume {asking[0]['Source']} asks for backups, which this cluster does not make:"
-            " deploy to stackd, or leave the key out"
-        ) from None
-
-
-def _volume_labels(mount: Json) -> Collection[str]:
-    return (mount.get("VolumeOptions") or {}).get("Labels") or ()
-
-
 def _mounts(specs: Iterable[Json]) -> Iterator[Json]:
     for spec in specs:
         yield from spec["TaskTemplate"].get("ContainerSpec", {}).get("Mounts") or ()
@@ -260,27 +239,6 @@ def adopt(client: EngineClient, wanted: StackSpec, observed: ObservedStack) -> O
             spec = {**item["Spec"], "Labels": {**labels, CONTENT_LABEL: "other"}}
             known[request["Name"]] = {**item, "Spec": spec}
     return msgspec.structs.replace(observed, secrets=known)
-
-
-def superseded_files(
-    client: EngineClient, wanted: StackSpec, observed: ObservedStack
-) -> list[Step]:
-    """Return old versions of the stack's secrets and configs that no service refers to.
-
-    `observed` is the stack before it was deployed; its services are read again.
-    """
-    wanted = file_versions.with_versions(wanted, observed.secrets, observed.configs)
-    secrets = file_versions.superseded(wanted.secrets, observed.secrets)
-    configs = file_versions.superseded(wanted.configs, observed.configs)
-    steps = [
-        *(Step("remove", "secret", item["Spec"]["Name"], current=item) for item in secrets),
-        *(Step("remove", "config", item["Spec"]["Name"], current=item) for item in configs),
-    ]
-    if not steps:
-        return []
-    services = client.services({"label": stack_label(wanted.name)})
-    used = {file_id for service in services for file_id in file_versions.used_files(service)}
-    return [step for step in steps if step.object_id not in used]
 
 
 def _files(

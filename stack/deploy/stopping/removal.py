@@ -1,8 +1,8 @@
 """Removes a stack, or some of its objects, and waits until the tasks have ended.
 
-`stackd` removes services, secrets and configs with one request, and the networks with another when
-the tasks have left them.  It stops the services of one request in the reverse order of
-``depends_on`` by itself.  Docker Swarm gets a request for each object.
+The leader removes services, secrets and configs with one request, and the networks with another
+when the tasks have left them.  It stops the services of one request in the reverse order of
+``depends_on`` by itself.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -21,7 +21,6 @@ from stack.translate.object_names import stack_label
 
 _ORDER = ("service", "secret", "config", "network")
 _IDS_A_REQUEST = 100  # keeps the request line short enough for every server
-_NO_SUCH_ROUTE = (404, 501)  # the HTTP statuses of a server that has no secrets or configs
 
 
 def remove_stack(
@@ -31,7 +30,6 @@ def remove_stack(
     timeout_s: float,
     report: Callable[[str], None],
     poller: Poller = Poller(),  # noqa: B008 (frozen)
-    at_once: bool = False,
 ) -> bool:
     """Remove a stack as `Removal` does, and report each object.
 
@@ -45,7 +43,7 @@ def remove_stack(
     networks = client.networks(label)
     steps += [Step("remove", "network", one["Name"], {}, {"ID": one["Id"]}) for one in networks]
     removal = Removal(client, stack, timeout_s, lambda e: report(line_of(e)), poller, is_whole=True)
-    removal.remove(sorted(steps, key=lambda step: step.name), at_once=at_once)
+    removal.remove(sorted(steps, key=lambda step: step.name))
     return bool(steps)
 
 
@@ -81,11 +79,8 @@ class Removal:
         self._poller = poller
         self._is_whole = is_whole
 
-    def remove(self, removals: Iterable[Step], *, at_once: bool) -> None:
-        """Remove services, secrets, configs, and networks once the services' tasks have ended.
-
-        With `at_once` the server takes many objects in a request.
-        """
+    def remove(self, removals: Iterable[Step]) -> None:
+        """Remove services, secrets, configs, and networks once the services' tasks have ended."""
         removals = sorted(removals, key=lambda step: _ORDER.index(step.kind))
         services = {step.object_id for step in removals if step.kind == "service"}
         networks = [step for step in removals if step.kind == "network"]
@@ -97,19 +92,11 @@ class Removal:
             tasks = [
                 task["ID"] for task in known if self._is_whole or task["ServiceID"] in services
             ]
-        remove = self._remove_together if at_once else self._remove_each
-        remove([step for step in removals if step.kind != "network"])
+        self._remove_together([step for step in removals if step.kind != "network"])
         self.wait_for_tasks(tasks, self._timeout_s * (1 + len(needed)))
-        remove(networks)
+        self._remove_together(networks)
         removed = specs_of(step.current for step in removals if step.kind == "service")
         wait_for_routes(self._client, removed, self._timeout_s, self._poller)
-
-    def stop_services(self, removals: Iterable[Step]) -> None:
-        """Remove services one by one, without an event, and wait until their tasks have ended."""
-        for step in removals:
-            tasks = [task["ID"] for task in self._client.tasks({"service": step.object_id})]
-            self._try_to_remove(step)
-            self.wait_for_tasks(tasks, self._timeout_s)
 
     def _remove_together(self, steps: Sequence[Step]) -> None:
         """Remove objects with one request, or in two parts if the server refuses that.
@@ -211,11 +198,6 @@ def _ids_by_kind(steps: Iterable[Step]) -> Json:
 
 
 def _files(client: EngineClient, kind: FileKind, filters: dict[str, str]) -> list[Step]:
-    """Return the removals of secrets or configs; none where the server has no such objects."""
-    try:
-        found = client.files(kind, filters)
-    except EngineError as error:
-        if error.status in _NO_SUCH_ROUTE:
-            return []
-        raise
+    """Return the removals of secrets or configs."""
+    found = client.files(kind, filters)
     return [Step("remove", kind, item["Spec"]["Name"], {}, item) for item in found]

@@ -33,15 +33,12 @@ def remove_services(
     tasks = client.tasks({"service": [step.object_id for step in steps]})
     _record(client, stack, lease, "as it was found")
     removal = Removal(client, stack, timeout_s, lambda event: report(line_of(event)), lease.poller)
-    removal.remove(steps, at_once=lease.is_kept)
+    removal.remove(steps)
     if client.services({"label": stack_label(stack)}):  # else the managers keep it as removed
         _record(client, stack, lease, "services removed")
     removal.wait_for_tasks([task["ID"] for task in tasks], timeout_s * len(steps))
 
 
 def _record(client: EngineClient, stack: str, lease: StackLease, message: str) -> None:
-    if lease.is_kept:
-        with suppress(EngineError):  # the services are removed in any case
-            client.deploy_stack(
-                stack, {"Lease": lease.token, "Author": author(), "Message": message}
-            )
+    with suppress(EngineError):  # the services are removed in any case
+        client.deploy_stack(stack, {"Lease": lease.token, "Author": author(), "Message": message})

@@ -85,12 +85,7 @@ def _empty_the_cluster(
     for record in reversed(records):
         with _lease(client, record, timeout_s) as lease:
             remove_stack(
-                client,
-                record.project,
-                timeout_s=timeout_s,
-                report=say,
-                poller=lease.poller,
-                at_once=lease.is_kept,
+                client, record.project, timeout_s=timeout_s, report=say, poller=lease.poller
             )
     for record in records:
         old_containers.wait_for_tasks_to_end(engine, record.project, timeout_s)

@@ -1,6 +1,7 @@
 """A fake Engine API on a real unix socket, for tests of the client.
 
-It keeps objects as sent, checks versions, and runs every task at once by default.
+It keeps objects as sent, checks versions, and runs every task at once by default. It has the
+routes of stacks, unless `is_swarm` is set.
 """
 
 import json
@@ -24,7 +25,10 @@ class Failure(Exception):
 
 
 class EngineServer:
-    """State and answers; `requests` records what was asked that changes something."""
+    """State and answers; `requests` records what was asked that changes something.
+
+    A deployment or a removal of a stack is recorded there as one request for each of its objects.
+    """
 
     def __init__(self) -> None:
         self.services: dict[str, Json] = {}
@@ -80,6 +84,11 @@ class EngineServer:
         self.pulls: list[str] = []  # repositories from which that store knows its images to be
         self.logins: list[tuple[str, str]] = []  # path and X-Registry-Auth of what had one
         self.outcome: Callable[[Json], Json] = lambda spec: {"State": "running"}
+        self.is_swarm = False
+        self.can_try = True  # false for read-only access
+        self.deployments: list[Json] = []  # the bodies of the requests
+        self.revisions: dict[str, int] = {}  # by stack
+        self.leases: dict[str, str] = {}  # tokens by stack
         self._count = 0
 
     # what tests look at
@@ -97,12 +106,14 @@ class EngineServer:
         if "filters" in query:
             self.filters.append(filters)
         is_pull = path.endswith("/pull")
-        if method != "GET" and not path.startswith("/stacks") and not is_pull:  # Docker has neither
+        if method != "GET" and not path.startswith("/stacks") and not is_pull:
             self.requests.append(f"{method} {path}")
             self.bodies.append(body)
         match method, path.strip("/").split("/"):
             case "GET", ["_ping"]:
                 return None
+            case _, ["stacks", stack, *rest] if not self.is_swarm:
+                return self._of_stack(method, stack, rest, query, body)
             case "GET", ["version"]:
                 shown = {"Version": self.release, "ApiVersion": self.api_version}
                 return {**shown, "Components": self.components}
@@ -119,8 +130,10 @@ class EngineServer:
                     raise Failure(500, "connection refused")
                 platform = {"architecture": "amd64", "os": "linux"}
                 return {"Descriptor": {"digest": digest}, "Platforms": [platform]}
-            case "GET", ["stackyard", "volumes"] if self.volumes:
+            case "GET", ["stackyard", "volumes"] if not self.is_swarm:
                 return {"Volumes": self.volumes}
+            case "PUT", ["stackyard", "project-paths", _] if not self.is_swarm:
+                return None
             case "GET", ["stackyard", "images", "blobs", digest] if self.pushers:
                 who = self.pushers.get(digest)
                 return {"Received": 0, "Complete": False, **({"PushedBy": who} if who else {})}
@@ -248,6 +261,73 @@ class EngineServer:
                 self.cluster["Spec"] = body
                 return None
         raise Failure(404, "page not found")
+
+    def _of_stack(
+        self, method: str, stack: str, rest: list[str], query: dict[str, str], body: Json
+    ) -> Any:
+        match method, rest:
+            case "GET", [] if "try" in query:
+                return {"CanTry": self.can_try}
+            case "GET", [] if "images" in query:
+                return {}
+            case "GET", []:
+                label = {"label": [f"com.docker.stack.namespace={stack}"]}
+                specs = [one["Spec"] for one in self.services.values()]
+                names = [spec["Name"] for spec in specs if _labelled(spec, label)]
+                if not names and stack not in self.revisions:
+                    raise Failure(404, f"stack {stack} not found")
+                return {"Name": stack, "Revision": self.revisions.get(stack, 0), "Services": names}
+            case "GET", ["revisions"]:
+                return []
+            case "POST", ["try"]:
+                return {"Refusals": [], "Warnings": [], "DataWarnings": []}
+            case "POST", ["lease"]:
+                token = body["Token"] or "l1"
+                if self.leases.setdefault(stack, token) != token:
+                    raise Failure(409, f"stack {stack} is being deployed by somebody else")
+                return {"Token": token}
+            case "DELETE", ["lease"]:
+                if self.leases.get(stack) == query.get("token"):
+                    del self.leases[stack]
+                return None
+            case "POST", ["deploy"]:
+                return self._deploy(stack, body)
+            case "POST", ["remove"]:
+                for kind, ids in body.items():
+                    for identifier in ids:
+                        self.answer("DELETE", f"/{kind.lower()}/{identifier}", {}, {})
+                return None
+        raise Failure(404, f"stack {stack} has no {'/'.join(rest)}")
+
+    def _deploy(self, stack: str, body: Json) -> Json:
+        self.deployments.append(body)
+        for identifier in body.get("Remove", ()):
+            self.answer("DELETE", f"/services/{identifier}", {}, {})
+        for kind in ("Networks", "Secrets", "Configs"):
+            for spec in body.get(kind, ()):
+                self.answer("POST", f"/{kind.lower()}/create", {}, spec)
+        ids = []
+        for service in body.get("Services", ()):
+            spec = self._with_file_ids(service["Spec"])
+            path = f"/services/{service['ID']}/update" if "ID" in service else "/services/create"
+            if service["RegistryAuth"]:
+                self.logins.append((f"/v{self.api_version}{path}", service["RegistryAuth"]))
+            self.answer("POST", path, {"version": service.get("Version", "")}, spec)
+            ids.append(self._service(spec["Name"])["ID"])
+        former = self.revisions.get(stack, 0)
+        self.revisions[stack] = former + 1
+        if body.get("EndLease"):
+            del self.leases[stack]
+        revisions = {"Revision": former + 1, "FormerRevision": former}
+        return {"Services": ids, "Warnings": self.warnings, **revisions}
+
+    def _with_file_ids(self, spec: Json) -> Json:
+        spec = json.loads(json.dumps(spec))
+        for kind in ("Secret", "Config"):
+            for reference in spec["TaskTemplate"]["ContainerSpec"].get(f"{kind}s", ()):
+                found = self._file(f"{kind.lower()}s", reference[f"{kind}Name"])
+                reference[f"{kind}ID"] = found["ID"]
+        return spec
 
     def _new_id(self, kind: str) -> str:
         self._count += 1

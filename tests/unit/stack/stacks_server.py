@@ -10,7 +10,6 @@ class StacksServer(EngineServer):
     """Records deployments, and returns the rollout and lease that a test has set.
 
     Attributes:
-        deployments: bodies of the requests.
         rollouts: what is shown, one after the other, and then the last.
         lease: what is shown of who is deploying, if anybody is.
         history: the revisions, the newest first.
@@ -21,7 +20,6 @@ class StacksServer(EngineServer):
 
     def __init__(self) -> None:
         super().__init__()
-        self.deployments: list[dict[str, Any]] = []
         self.rollouts: list[dict[str, Any]] = [{}]
         self.lease: dict[str, str] = {}
         self.history: list[dict[str, Any]] = []
@@ -47,7 +45,7 @@ class StacksServer(EngineServer):
             return {"Services": ids, "Revision": 5, "FormerRevision": 4, "IsWatched": True, "Warnings": []}  # fmt: skip
         if path.endswith("/stacks/shop/revisions"):
             return self.history
-        if path.endswith("/stacks/shop"):
+        if path.endswith("/stacks/shop") and "try" not in query:
             rollout = self.rollouts.pop(0) if len(self.rollouts) > 1 else self.rollouts[0]
             shown = {"Name": "shop", "Revision": 5, "Rollout": rollout}
             return shown | ({"Lease": self.lease} if self.lease else {})

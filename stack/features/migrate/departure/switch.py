@@ -335,7 +335,7 @@ def _leave(server: Server, clients: Clients, departure: Departure) -> None:
     """Remove the stacks, and the volumes whose data is in the projects' directories now."""
     say(phases.REMOVING_STACK)
     for stack, client in clients.items():
-        remove_stack(client, stack, timeout_s=server.timeout_s, report=say, at_once=True)
+        remove_stack(client, stack, timeout_s=server.timeout_s, report=say)
     shared_networks.remove_networks(server.client, departure.networks)
     for stack, client in clients.items():
         remove_returned(client, server.engine, stack, departure.returned.get(stack, ()))

@@ -63,10 +63,10 @@ class Cluster(HeaderClient):
         def run() -> None:
             with (
                 Client.at(f"unix://{self.socket}") as client,
-                StackLease.acquire(client, "shop", "me", wait_s=0, poller=Poller()) as lease,
+                StackLease.acquire(client, "shop", "me", wait_s=0, poller=Poller()),
             ):
                 say = self.lines.append
-                remove_stack(client, "shop", timeout_s=9, report=say, at_once=lease.is_kept)
+                remove_stack(client, "shop", timeout_s=9, report=say)
 
         await asyncio.to_thread(run)
 

@@ -151,13 +151,6 @@ def test_status_and_wait_show_the_state_of_a_stack(cli: Cli) -> None:
     cli("wait", "--timeout", "0", "shop", code=4)
 
 
-def test_wait_reports_a_rollback_where_no_revision_excuses_it(cli: Cli) -> None:
-    cli(*DEPLOY)
-    next(iter(cli.engine.services.values()))["UpdateStatus"] = {"State": "rollback_completed"}
-    cli("wait", "--stable", "0", "shop", code=3)
-    cli(*DEPLOY)
-
-
 def test_status_says_that_a_renamed_service_has_not_got_its_port(cli: Cli) -> None:
     cli(*DEPLOY)
     service = next(iter(cli.engine.services.values()))
@@ -189,14 +182,27 @@ def test_status_says_that_the_old_version_still_runs(
     assert "old version" not in cli("status", "shop")
 
 
-def test_a_server_without_revisions_is_explained(cli: Cli) -> None:
-    cli(*DEPLOY, "--atomic", code=2)
-    assert "--atomic: the server keeps no revisions" in cli.err
-    cli("deploy", "--atomic", "--detach", code=2)
-    assert "--atomic: the server keeps no revisions" in cli.err
-    for command in (("history", "shop"), ("rollback", "shop")):
+def test_a_docker_swarm_is_refused_with_the_alternatives(cli: Cli) -> None:
+    cli(*DEPLOY)
+    cli.engine.is_swarm = True
+    Path("docker-compose.yml").write_text("services: {web: {image: other}}")
+    for command in (
+        DEPLOY,
+        (*DEPLOY, "--dry-run"),
+        (*DEPLOY, "--preview", "shop-pr-1"),
+        ("up", "--detach"),
+        ("diff", "--out", "plan.json"),
+        ("history", "shop"),
+        ("rollback", "shop"),
+        ("rm", "--yes", "shop"),
+    ):
         cli(*command, code=1)
-        assert "the server does not support stack revisions: connect to stackd" in cli.err
+        assert f"{cli.host} is a Docker Engine, and this command needs stackd" in cli.err
+        assert "`docker stack deploy`" in cli.err
+        assert "`stack import`" in cli.err
+        assert cli.engine.requests == []
+    cli("import", "shop", "-o", "imported")
+    assert "web:" in Path("imported/docker-compose.yml").read_text()
     cli("token", "ls", code=1)
     assert cli.err.startswith("error: page not found: not supported by Docker Swarm")
 

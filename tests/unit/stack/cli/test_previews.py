@@ -348,12 +348,6 @@ async def test_check_reports_the_obstacles_of_a_preview(cluster: Cluster) -> Non
     assert await cluster.stack("check", "--preview", code=1) == await cluster.stack("check", code=1)
 
 
-def test_a_server_without_previews_gets_nothing(cli: Cli) -> None:
-    cli(*PREVIEW, "shop-pr-1", code=1)
-    assert "previews need stackd" in cli.err
-    assert cli.engine.requests == []
-
-
 @pytest.mark.parametrize(
     ("options", "reason"),
     [

@@ -7,7 +7,6 @@ import pytest
 
 from stack.cli.main import run
 from stack.compose.keys import ROOT, Key
-from tests.unit.stack.cli.command_line import Cli
 
 SERVICE = "services: {{web: {{image: i, {}}}, other: {{image: o}}}}\nnetworks: {{front: }}"
 IN_NETWORK = {
@@ -86,13 +85,3 @@ def test_applied_keys_are_accepted(
     Path("compose.yml").write_text("version: '3'\n" + SERVICE.format("networks: [front], expose: [80]"))  # fmt: skip
     assert run(["config", "--strict", "-q"]) == 0
     assert capsys.readouterr().err == ""
-
-
-def test_docker_swarm_gets_what_only_stackd_refuses(cli: Cli) -> None:
-    Path("docker-compose.yml").write_text("services: {web: {image: i, ports: ['80:80/sctp']}}")
-    cli("deploy", "--detach")
-    assert "warning: docker-compose.yml:1: services.web.ports[0].protocol: sctp" in cli.err
-    assert len(cli.engine.services) == 1
-    Path("docker-compose.yml").write_text("services: {a.b: {image: i}}")
-    cli("deploy", "--detach", code=2)
-    assert cli.engine.requests == []

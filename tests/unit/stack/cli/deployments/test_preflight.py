@@ -339,7 +339,8 @@ async def test_protect_data_lets_other_warnings_pass(shop: Shop) -> None:
     assert "is updated stop-first" in await shop.deploy(web, "-d", "--protect-data", code=0)
 
 
-def test_protect_data_fails_on_a_server_that_cannot_check(cli: Cli) -> None:
+def test_protect_data_fails_for_a_caller_who_may_not_try(cli: Cli) -> None:
+    cli.engine.can_try = False
     Path("docker-compose.yml").write_text("services: {web: {image: web, volumes: [/data]}}")
     cli(*DEPLOY, "--protect-data", code=1)
     assert "the managers cannot check" in cli.err

@@ -60,21 +60,18 @@ def used_secret(cli: Cli) -> str:
     return next(s["SecretName"] for s in secrets if s["SecretName"] != "given")
 
 
-def test_changed_content_becomes_a_new_version_and_the_old_one_is_removed(with_files: Cli) -> None:
+def test_changed_content_becomes_a_new_version(with_files: Cli) -> None:
     with_files(*DEPLOY)
     Path("pass.txt").write_text("other")
     out = with_files(*DEPLOY)
     assert "Updating service shop_web" in out
     second = used_secret(with_files)
     assert second.startswith("shop_pass-")
-    assert "Removing secret shop_pass" in out
-    assert names(with_files) == ["given", second]
     assert "unchanged" in with_files(*DEPLOY)
     assert with_files.engine.requests == []
     Path("pass.txt").write_text("hush")
     with_files(*DEPLOY)
     assert used_secret(with_files) == "shop_pass"
-    assert names(with_files) == ["given", "shop_pass"]
 
 
 def test_a_version_that_a_rollback_needs_is_kept(with_files: Cli) -> None:
@@ -95,12 +92,12 @@ def test_an_equal_secret_of_another_client_is_used(with_files: Cli, is_same: boo
         Path("pass.txt").write_text("other")
     out = with_files(*DEPLOY)
     assert ("Service shop_web is unchanged" in out) is is_same
-    assert ("shop_pass" in names(with_files)) is is_same
+    assert (used_secret(with_files) == "shop_pass") is is_same
     assert "unchanged" in with_files(*DEPLOY)
     assert with_files.engine.requests == []
 
 
-def test_prune_removes_everything_that_the_file_no_longer_lists(with_files: Cli) -> None:
+def test_prune_leaves_secrets_and_configs_to_the_managers(with_files: Cli) -> None:
     with_files(*DEPLOY)
     Path("docker-compose.yml").write_text(
         "services: {web: {image: i, networks: [n]}}\nnetworks: {n: }"
@@ -109,11 +106,9 @@ def test_prune_removes_everything_that_the_file_no_longer_lists(with_files: Cli)
     assert names(with_files) == ["given", "shop_pass"]
     out = with_files(*DEPLOY, "--prune")
     assert [line for line in out.splitlines() if line.startswith("Removing")] == [
-        "Removing secret shop_pass",
-        "Removing config shop_conf",
-        "Removing network shop_default",
+        "Removing network shop_default"
     ]
-    assert names(with_files) == ["given"]
+    assert names(with_files) == ["given", "shop_pass"], "a kept revision needs it"
     assert [n["Name"] for n in with_files.engine.networks.values()] == ["shop_n"]
 
 

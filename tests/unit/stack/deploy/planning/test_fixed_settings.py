@@ -36,7 +36,7 @@ def ipam(**config: str) -> dict[str, Any]:
 )
 def test_each_setting_of_a_network_is_compared(asked: dict[str, Any], text: str) -> None:
     request = {"Name": "n", "Driver": "overlay", "Labels": OWN, **asked}
-    found = list(other_networks([request], [NETWORK], lambda: True))
+    found = list(other_networks([request], [NETWORK]))
     assert [text in one for one in found] == ([True] if text else [])
 
 
@@ -72,19 +72,17 @@ OPTION = {"Options": {"encrypted": ""}}
 
 
 @pytest.mark.parametrize(
-    ("asked", "has", "is_stackd", "warns"),
+    ("asked", "has", "warns"),
     [
-        (OPTION, {}, True, True),
-        (OPTION, {}, False, True),
-        (OPTION, OPTION, True, True),  # the option was stored, and never took effect
-        (OPTION, OPTION, False, False),  # Docker Swarm
-        ({"Options": {"encrypted": "true"}}, {**OPTION, "Encryption": "WireGuard"}, True, False),
-        ({}, {**OPTION, "Encryption": "WireGuard"}, True, False),  # the cluster's default
+        (OPTION, {}, True),
+        (OPTION, OPTION, True),  # the option was stored, and never took effect
+        ({"Options": {"encrypted": "true"}}, {**OPTION, "Encryption": "WireGuard"}, False),
+        ({}, {**OPTION, "Encryption": "WireGuard"}, False),  # the cluster's default
     ],
 )
 def test_a_network_that_is_not_encrypted_as_the_file_asks_is_named(
-    asked: dict[str, Any], has: Any, *, is_stackd: bool, warns: bool
+    asked: dict[str, Any], has: Any, *, warns: bool
 ) -> None:
     request = {"Name": "n", "Driver": "overlay", "Labels": OWN, **asked}
-    found = list(other_networks([request], [{**NETWORK, **has}], lambda: is_stackd))
+    found = list(other_networks([request], [{**NETWORK, **has}]))
     assert [text.partition(":")[0] for text in found] == ["network n stays not encrypted"] * warns

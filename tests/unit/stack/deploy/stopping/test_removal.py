@@ -12,14 +12,14 @@ LABELS = {"com.docker.stack.namespace": "shop"}
 
 
 class LosingItsLeader(EngineServer):
-    """Without a leader for the first look at tasks that end, and for the first network."""
+    """Without a leader for the first look at tasks that end, and for the first removal."""
 
     def __init__(self) -> None:
         super().__init__()
-        self.left = {"GET tasks", "DELETE networks"}
+        self.left = {"GET tasks", "POST remove"}
 
     def answer(self, method: str, path: str, query: dict[str, str], body: Any) -> Any:
-        request = f"{method} {path.split('/')[2]}" if path.startswith("/v") else ""
+        request = f"{method} {path.rpartition('/')[2]}"
         if request in self.left and "label" not in query.get("filters", ""):
             self.left.remove(request)
             raise Failure(503, "the managers have no leader")

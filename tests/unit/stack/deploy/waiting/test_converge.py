@@ -48,7 +48,7 @@ class Stage:
         wanted = stack_spec(load_texts(text, stack="st").compose)
         observed = read_stack(self.client, wanted)
         plan = make_plan(wanted, observed, prune=False)
-        self.ids = apply(self.client, plan, observed, self.record).service_ids
+        self.ids = apply(self.client, "st", plan, self.record, {}, {}).service_ids
 
     def record(self, event: ObjectEvent | ServiceEvent) -> None:
         self.lines.append(line_of(event))
