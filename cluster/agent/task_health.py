@@ -68,6 +68,7 @@ def with_ports(status: TaskStatus, ports: Sequence[PortState], now: Timestamp) -
         status,
         open_ports=tuple(state.port for state in ports if state.is_open),
         closed_ports=tuple(state.port for state in closed),
+        busy_ports=tuple(state.port for state in closed if state.is_busy),
     )
 
 
@@ -86,5 +87,7 @@ def ports_pause_s(status: TaskStatus, now: Timestamp) -> float:
 
 
 def _port_error(state: PortState) -> str:
+    if state.is_busy:
+        return f"has no free worker on port {state.port}: all are busy or hang"
     error = f"accepts no connections on port {state.port}"
     return f"{error}: {state.reason}" if state.reason else error

@@ -315,13 +315,13 @@ class TaskRunner:
         while True:
             await self._look_at_domain_ports()
             self._change(with_ports(self.status, self._ports, self._clock.now()))
-            if self.task.checks is None or not self.task.checks.ports:
+            if self.task.checks is None or not self.task.checks.has_ports:
                 return
             await asyncio.sleep(ports_pause_s(self.status, self._clock.now()))
 
     async def _look_at_domain_ports(self) -> None:
         checks = self.task.checks
-        if checks is not None and checks.ports:
+        if checks is not None and checks.has_ports:
             self._ports = await self._controller.port_states(checks)
         else:
             self._ports = []

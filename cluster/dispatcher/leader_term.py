@@ -38,6 +38,7 @@ from cluster.model.cluster import DEFAULT_HEARTBEAT_PERIOD_NS, Cluster
 from cluster.model.ids import NetworkId, NewId, NodeId
 from cluster.model.nodes.node import Node
 from cluster.model.services.service import Service
+from cluster.model.stack import Stack
 from cluster.model.tasks.task import Task
 from cluster.model.units import SECOND_NS
 from cluster.orchestrator.node_removal import drop_former_nodes
@@ -364,6 +365,8 @@ class LeaderTerm:
                     has_domains = routes_of(former.spec.labels) or routes_of(service.spec.labels)
                     if former.registry_auth or service.registry_auth or has_domains:
                         self._note_tasks(state.tasks_of_service(service.id), state)
+                case Stack() as stack:
+                    self._note_ports(before.stack_by_name(stack.name) or stack, stack, state)
                 case Node() as node:
                     self._apply_node(change, node)
                 case Cluster():
@@ -371,6 +374,12 @@ class LeaderTerm:
                     self._wake_all()
                 case _:
                     pass
+
+    def _note_ports(self, former: Stack, stack: Stack, state: ClusterState) -> None:
+        """Send a stack's tasks their checks again if other ports are awaited now."""
+        if (former.answered, former.backends) != (stack.answered, stack.backends):
+            for service in state.services.each("stack", stack.name):
+                self._note_tasks(state.tasks_of_service(service.id), state)
 
     def _note_tasks(self, tasks: Iterable[Task], state: ClusterState) -> None:
         for task in tasks:

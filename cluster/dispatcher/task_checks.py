@@ -2,7 +2,7 @@
 
 The ports are those of the service's present domains, as a change of domains replaces no task.
 Only a domain that has answered before keeps a task starting. Any other may have a wrong port, in a
-service that is otherwise of use.
+service that is otherwise of use. A backend has the ports on which it has listened before.
 """
 
 from cluster.model.stack import stack_of
@@ -20,6 +20,9 @@ def checks_of(state: ClusterState, task: Task) -> Checks | None:
     if service is None or service.spec.is_job or service.timetable is not None:
         return Checks()
     stack = state.stack_by_name(stack_of(task.service_labels))
+    if stack is not None and service.spec.name in stack.backends:
+        ports = stack.backends[service.spec.name]
+        return Checks(ports=ports, awaited_ports=ports, is_backend=True, may_recover=True)
     answered = set(stack.answered if stack is not None else ())
     routes = [route for route in routes_of(service.spec.labels) if not route.redirect]
     return Checks(

@@ -50,7 +50,6 @@ from cluster.executor.hooks import (
 from cluster.executor.host_names.replica_names import keep_host_name
 from cluster.executor.images.task_images import has_same_registry
 from cluster.executor.initialisation import has_empty_storage, runs_init_scripts
-from cluster.executor.listening_sockets import unreached_ports
 from cluster.executor.log_files import limit_log
 from cluster.executor.mounts.mounted_files import mounted_files
 from cluster.executor.mounts.read_only_paths import give_private_files, write_files
@@ -68,6 +67,7 @@ from cluster.executor.payloads.network_payload import further_endpoints, join_fi
 from cluster.executor.payloads.node_policy import check_policy
 from cluster.executor.payloads.template_context import TemplateContext
 from cluster.executor.ports.domain_ports import DomainPorts
+from cluster.executor.ports.port_check import unreached_ports
 from cluster.executor.task_networks import TaskNetworks
 from cluster.executor.volumes.former_writers import check_former_writers
 from cluster.executor.volumes.node_volumes import check_volumes

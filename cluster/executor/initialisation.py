@@ -13,7 +13,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Final
 
-from cluster.executor.listening_sockets import listening_sockets
+from cluster.executor.ports.tcp_sockets import listeners
 from cluster.model.spec_struct import Json
 
 _NOT_FOR_DATA: Final = re.compile(r"(/var)?/(tmp|run|log|cache|dev)(/|$)")
@@ -53,7 +53,7 @@ def is_not_listening(inspected: Json) -> bool:
     if not exposed or not inspected["State"]["Running"]:
         return False
     try:
-        sockets = listening_sockets(inspected["State"]["Pid"])
+        sockets = listeners(inspected["State"]["Pid"])
     except OSError:  # it has just ended
         return False
     listening = {str(one.port) for one in sockets if not one.address.is_loopback}

@@ -128,8 +128,8 @@ class Preview(ObjectStruct, frozen=True, kw_only=True, gc=False):
 class Stack(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="stack", tag_field="kind"):
     """The present state of a stack; `revision` is the number of the newest one, 0 for none.
 
-    Writers: the API's commands; `rollout` also the reconciler of rollouts; `answered` only
-    `cluster.orchestrator.answered_domains`.
+    Writers: the API's commands; `rollout` also the reconciler of rollouts; `answered` and
+    `backends` only `cluster.orchestrator.answered_domains`.
     """
 
     id: StackId
@@ -141,6 +141,7 @@ class Stack(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="stack", tag_
     data_rollback: DataRollback | None = None
     preview: Preview | None = None
     answered: tuple[str, ...] = ()  # the addresses of its domains that a task has ever served
+    backends: Mapping[str, tuple[int, ...]] = {}  # by name, with the ports that they have had open
     profile_images: tuple[str, ...] = ()  # that the files name for services with a profile
 
 

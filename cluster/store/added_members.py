@@ -50,6 +50,10 @@ PASSED_OVER: Final = frozenset(
         "BackupPin.optional",  # a rollback still names the volumes that it leaves unchanged
         "Cluster.discarded_data",  # without these two, backups stay until a user removes them
         "VolumeHome.has_default_backups",
+        "Stack.backends",  # the nodes' next reports have these three again
+        "Checks.is_backend",
+        "TaskStatus.busy_ports",
+        "Service.redirect_loops",  # the next leader asks again
         "StackRevision.inputs",  # the stack's next deployment sends them again
         "TaskStatus.reason",  # without these four, the task shows the text of its error
         "TaskStatus.detail",

@@ -74,6 +74,12 @@ WILDCARD_DIRECTORY: Final = "_."
 PLACEHOLDER_FILE: Final = "keys/_"
 """The self-signed certificate and its key, for clients that send no server name."""
 
+LOOP_REMEDY: Final = (
+    "if an nginx has `X-Forwarded-Proto $scheme`, write `$http_x_forwarded_proto` in place of"
+    " `$scheme`; otherwise let the application trust that header"
+)
+"""What to do about a domain that redirects to itself."""
+
 PROBE_PATH: Final = "/.well-known/stackyard-entry"
 """The proxy answers this path with the cluster's ID."""
 

@@ -1,1 +1,1 @@
-"""Finds out whether a container accepts connections on the ports of its domains."""
+"""Finds out whether a container accepts connections for its domains, or as a backend."""

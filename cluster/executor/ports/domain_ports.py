@@ -15,29 +15,30 @@ from cluster.model.tasks.task import Checks
 
 
 class DomainPorts:
-    """The ports of one task's domains."""
+    """The ports of one task's domains, or those of a backend."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
-        self._check: PortCheck | None = None
+        self._checks: dict[bool, PortCheck | None] = {}  # by `Checks.is_backend`, which may change
         self._may_hide_listeners: bool | None = None  # known once a port was closed
         self._looked_at_s = engine_time_s()
         self._frozen_s = 0.0
 
     async def states(self, container: ObservedContainer, checks: Checks) -> list[PortState]:
         """Return the states of the ports, as far as they can be known."""
-        self._check = self._check or await self._new_check(container)
-        if self._check is None:
+        check = self._checks.get(checks.is_backend) or await self._new_check(container, checks)
+        self._checks[checks.is_backend] = check
+        if check is None:
             return []
         pid = container.pid
         now_s = self._advance_clock(container)
         try:
-            states = await asyncio.to_thread(self._check.look, pid, checks.ports, now_s)
+            states = await asyncio.to_thread(check.look, pid, checks.ports, now_s)
         except OSError as error:
             if error.filename is None:  # the kernel cannot list sockets
                 return []
             return [PortState(port, is_open=False) for port in checks.ports]  # it has just ended
-        # A domain that has answered before has shown that its listener can be seen.
+        # A port that has answered before has shown that its listener can be seen.
         certain = [state for state in states if state.is_open or state.port in checks.awaited_ports]
         if certain != states and await self._may_hide(container):
             return certain
@@ -50,10 +51,16 @@ class DomainPorts:
         self._looked_at_s = now_s
         return time.monotonic() - self._frozen_s
 
-    async def _new_check(self, container: ObservedContainer) -> PortCheck | None:
-        """Return a check of the address at which visitors arrive; None if the task has none."""
+    async def _new_check(self, container: ObservedContainer, checks: Checks) -> PortCheck | None:
+        """Return a check; None if the task has no address at which it is reached."""
         with contextlib.suppress(ClusterError):
-            if address := visited_address(await self._engine.inspect(container.container_id)):
+            inspected = await self._engine.inspect(container.container_id)
+            # In its host's network, a backend would show the ports of other programs.
+            if checks.is_backend and inspected["HostConfig"].get("NetworkMode") != "host":
+                return PortCheck(
+                    None, [mount["Destination"] for mount in inspected["Mounts"] or ()]
+                )
+            if address := visited_address(inspected):
                 return PortCheck(IPv4Address(address))
         return None
 

@@ -1,4 +1,4 @@
-"""Lists the TCP sockets of a container through sock_diag(7), for `port_check`.
+"""Lists the TCP sockets of a container through sock_diag(7).
 
 Unlike ``/proc/net/tcp``, this lists the listeners without a walk through all connections of the
 host, and tells whether an IPv6 socket takes IPv4. All functions block. They raise `OSError` if the
@@ -33,7 +33,7 @@ class TcpSocket(NamedTuple):
     port: int
     cookie: bytes  # no other socket ever has it
     queued: int  # for a listener, the connections that its program has yet to accept
-    is_owned: bool  # a program has a descriptor for it
+    inode: int  # as in the links of /proc/PID/fd; 0 if no program has a descriptor for it
 
 
 def listeners(pid: int) -> list[TcpSocket]:
@@ -44,7 +44,7 @@ def listeners(pid: int) -> list[TcpSocket]:
 def waiting_connections(pid: int, port: int) -> frozenset[bytes]:
     """Return the cookies of the connections to a port that no program has accepted yet."""
     connections = _sockets(pid, _ESTABLISHED | _CLOSE_WAIT, port)
-    return frozenset(connection.cookie for connection in connections if not connection.is_owned)
+    return frozenset(connection.cookie for connection in connections if not connection.inode)
 
 
 def _sockets(pid: int, states: int, port: int) -> list[TcpSocket]:
@@ -69,4 +69,4 @@ def _socket(response: bytes) -> TcpSocket:
         is_ipv6_only = any(attributes(response, _RESPONSE.size).get(_INET_DIAG_SKV6ONLY, b""))
         takes_all_ipv4 = ipv6.is_unspecified and not is_ipv6_only
         address = IPv4Address(0) if takes_all_ipv4 else ipv6.ipv4_mapped or ipv6
-    return TcpSocket(address, int.from_bytes(port, "big"), cookie, queued, is_owned=inode != 0)
+    return TcpSocket(address, int.from_bytes(port, "big"), cookie, queued, inode)

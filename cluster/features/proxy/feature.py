@@ -9,6 +9,7 @@ from cluster.features.proxy.failures.leader import FailureWatch
 from cluster.features.proxy.findings import proxy_findings
 from cluster.features.proxy.leader import ProxyKeeper
 from cluster.features.proxy.outages import add_outage_metrics
+from cluster.features.proxy.redirect_loops import LoopWatch
 from cluster.features.proxy.wildcards import check_wildcards
 from cluster.metrics.page import MetricsPage
 from cluster.model.services.service import ServiceSpec
@@ -30,6 +31,7 @@ def _on_manager(manager: ManagerContext) -> None:
     keeper = manager.add(ProxyKeeper(manager))
     manager.duties.append(keeper.run)
     manager.duties.append(lambda: FailureWatch(manager).run())
+    manager.duties.append(lambda: LoopWatch(manager).run())
     manager.findings.append(keeper.deliveries.findings)
 
 

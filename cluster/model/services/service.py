@@ -298,6 +298,13 @@ class FailingRoutes(ObjectStruct, frozen=True, kw_only=True, gc=False):
     spec_version: int
 
 
+class RedirectLoops(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """The domains, with their paths, that redirect to themselves while certain tasks serve."""
+
+    addresses: tuple[str, ...]
+    served_by: str  # see `cluster.store.service_domains.served_by`
+
+
 class Service(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="service", tag_field="kind"):
     """A service in the cluster.
 
@@ -311,7 +318,7 @@ class Service(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="service", 
     and `cluster.locality.replicas`;
     `anonymous_targets` that transaction and `cluster.locality.anonymous`; `nodes_with_paths` a
     deployment; `host_names` that transaction and `cluster.locality.host_names`; `failing_routes`
-    the reverse proxy; `has_default_backups` the commands.
+    and `redirect_loops` the reverse proxy; `has_default_backups` the commands.
     """
 
     id: ServiceId
@@ -333,6 +340,7 @@ class Service(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="service", 
     nodes_with_paths: tuple[NodeId, ...] = ()  # that had its absolute paths, if not all nodes did
     host_names: Mapping[str, str] = {}  # that replicas have inherited, by `Task.place`
     failing_routes: FailingRoutes | None = None
+    redirect_loops: RedirectLoops | None = None
     # False while its files may say ``backups: 0``, of which releases before 0.8.0 stored nothing.
     has_default_backups: bool = False
 

@@ -55,6 +55,7 @@ class PortState(NamedTuple):
     port: int
     is_open: bool
     reason: str = ""
+    is_busy: bool = False  # its program listens, but leaves all connections waiting
 
 
 class RunningContainer(NamedTuple):

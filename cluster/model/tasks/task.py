@@ -60,7 +60,13 @@ class Checks(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     ports: tuple[int, ...] = ()  # to which the service's domains lead
     awaited_ports: tuple[int, ...] = ()  # the task is starting until these are open
+    is_backend: bool = False  # it has no domain, and `ports` are those that it has had open
     may_recover: bool = False  # the leader decides whether it is replaced when it turns unhealthy
+
+    @property
+    def has_ports(self) -> bool:
+        """Whether the node is to look at the task's ports."""
+        return self.is_backend or bool(self.ports)
 
 
 class TaskError(NamedTuple):
@@ -100,6 +106,9 @@ class TaskStatus(ObjectStruct, frozen=True, kw_only=True, gc=False):
     failed_check: FailedCheck | None = None  # `error` has the check's output
     open_ports: tuple[int, ...] = ()  # those of `Checks.ports` that accept connections
     closed_ports: tuple[int, ...] = ()  # those that do not; `error` says why
+    busy_ports: tuple[
+        int, ...
+    ] = ()  # those of the closed ones that listen, and have no free worker
     runs_init_scripts: bool = False  # as a new database does that has no health check
     port_wait_ns: int = 0  # how long it had waited only for its ports, if it has ended meanwhile
 
@@ -114,9 +123,14 @@ class TaskStatus(ObjectStruct, frozen=True, kw_only=True, gc=False):
             failover_after_s=error.failover_after_s,
         )
 
+    def has_closed(self, port: int) -> bool:
+        """Whether the task runs, and nothing listens on a port that it should serve."""
+        is_running = self.state is TaskState.RUNNING
+        return is_running and port in self.closed_ports and port not in self.busy_ports
+
     @property
     def awaits_ports(self) -> bool:
-        """Whether the task is starting only because the port of a domain is closed."""
+        """Whether the task is starting only because one of `Checks.awaited_ports` is closed."""
         is_starting = self.state is TaskState.STARTING
         return is_starting and bool(self.closed_ports) and self.failed_check is None
 

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
-from stack.engine_api.proxy import PROBE_PATH, WILDCARD
+from stack.engine_api.proxy import LOOP_REMEDY, PROBE_PATH, WILDCARD
 from stack.features.proxy.certificates import certificate_problem
 from stack.features.proxy.outages import is_only_noted, outage_of
 
@@ -145,9 +145,8 @@ def _problem_of_port_443(address: str, name: str, route: Json) -> str:
         return f"gets no answer from {{Service}} on port {{Port}}: {advice}".format_map(route)
     if response.location == f"https://{name}{path}":
         return (
-            "redirects to itself: if a CDN or load balancer forwards HTTPS to port 80, let it use "
-            "port 443, or name it with 'stack proxy up --behind'; otherwise let "
-            f"{route['Service']} trust X-Forwarded-Proto"
+            f"redirects to itself: {LOOP_REMEDY}; if a CDN or load balancer forwards HTTPS to port "
+            "80, let it use port 443, or name it with 'stack proxy up --behind'"
         )
     return _problem_of_cdn(address, response)
 

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from cluster.executor.listening_sockets import listening_sockets
+from cluster.executor.ports.tcp_sockets import listeners
 from cluster.model.spec_struct import Json
 from cluster.system import libc
 from cluster.system.control_groups import UNIFIED, group_directories, group_mounts
@@ -65,7 +65,7 @@ class RedisProcess(NamedTuple):
             if fields[7:] and fields[3] == _ACCEPTS and f"socket:[{fields[6]}]" in own:
                 paths.append(fields[7])
         ports = []
-        for listener in listening_sockets(self.pid):
+        for listener in listeners(self.pid):
             if f"socket:[{listener.inode}]" in own:
                 loopback = "127.0.0.1" if listener.address.version == 4 else "::1"
                 host = loopback if listener.address.is_unspecified else str(listener.address)

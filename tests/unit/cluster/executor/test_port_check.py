@@ -4,7 +4,10 @@ import asyncio
 import math
 import os
 import socket
+import subprocess
+from contextlib import ExitStack
 from ipaddress import IPv4Address
+from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
 import pytest
@@ -13,8 +16,9 @@ from cluster.engine.freezes import Span, engine_time_s, freezes
 from cluster.executor.ports import port_check
 from cluster.executor.ports.domain_ports import DomainPorts
 from cluster.executor.ports.port_check import PortCheck, may_hide_listeners
-from cluster.model.tasks.observed_container import ObservedContainer
+from cluster.model.tasks.observed_container import ObservedContainer, PortState
 from cluster.model.tasks.task import Checks
+from cluster.system import libc
 from tests.support.root_mark import needs_root
 
 pytestmark = needs_root
@@ -65,9 +69,50 @@ def test_a_busy_server_is_open_and_one_that_hangs_is_not(look):
             server.accept()[0].close()
             assert look(port, now_s).is_open
         assert look(port, 68).is_open
-        assert not look(port, 70).is_open
+        assert look(port, 70) == PortState(port, is_open=False, is_busy=True)
         server.accept()[0].close()
         assert look(port, 72).is_open
+
+
+@pytest.fixture
+def own_network():
+    """A process in a network namespace without other listeners, which this thread enters."""
+    with subprocess.Popen(["sleep", "60"], preexec_fn=lambda: os.unshare(os.CLONE_NEWNET)) as child:  # noqa: PLW1509
+        try:
+            with libc.in_network_namespace(Path(f"/proc/{child.pid}/ns/net")):
+                subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+                yield child.pid
+        finally:
+            child.kill()
+
+
+@pytest.mark.parametrize(
+    ("former", "listening", "at_first", "later"),
+    [
+        ((), (), {}, {}),
+        ((), (8000,), {8000: True}, {8000: True}),
+        ((8000,), (), {8000: False}, {8000: False}),
+        ((8000,), (8001,), {8001: True}, {8001: True}),
+        ((8000, 9100), (9100,), {8000: False, 9100: True}, {9100: True}),
+    ],
+    ids=["worker", "first start", "deaf", "moved", "one port less"],
+)
+def test_a_backend_must_listen_again(own_network, former, listening, at_first, later):
+    check = PortCheck(None)
+    with ExitStack() as servers:
+        servers.enter_context(socket.create_server(("127.0.0.1", 7000)))
+        for port in listening:
+            servers.enter_context(socket.create_server(("", port)))
+        for now_s, expected in ((0, at_first), (port_check.OTHER_PORTS_S, later)):
+            states = check.look(own_network, former, now_s)
+            assert {state.port: state.is_open for state in states} == expected
+
+
+def test_a_backend_may_change_to_a_unix_socket_in_a_volume(own_network, tmp_path):
+    with socket.socket(socket.AF_UNIX) as server:
+        server.bind(str(tmp_path / "s"))
+        assert PortCheck(None, [str(tmp_path)]).look(own_network, [8000], 0) == []
+        assert PortCheck(None, ["/uploads"]).look(own_network, [8000], 0) != []
 
 
 async def test_connections_that_wait_for_a_frozen_server_do_not_close_its_port(monkeypatch):

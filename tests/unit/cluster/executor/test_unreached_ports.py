@@ -5,7 +5,8 @@ from ipaddress import ip_address
 import pytest
 from msgspec.structs import replace
 
-from cluster.executor import listening_sockets
+from cluster.executor.ports import port_check
+from cluster.executor.ports.tcp_sockets import TcpSocket
 from cluster.model.services.endpoint import EndpointSpec, PortConfig
 from tests.unit.cluster.executor.tasks import a_task
 
@@ -14,9 +15,9 @@ from tests.unit.cluster.executor.tasks import a_task
     ("address", "warnings"), [("10.0.1.3", 0), ("0.0.0.0", 0), ("10.0.2.3", 1)]
 )
 def test_only_the_address_in_another_network_gets_a_warning(monkeypatch, address, warnings):
-    listener = listening_sockets.ListeningSocket(address=ip_address(address), port=80)
-    monkeypatch.setattr(listening_sockets, "listening_sockets", lambda _: [listener])
+    listener = TcpSocket(ip_address(address), port=80, cookie=b"", queued=0, inode=1)
+    monkeypatch.setattr(port_check, "listeners", lambda _: [listener])
     task = replace(
         a_task(), endpoint_spec=EndpointSpec(ports=(PortConfig(protocol="tcp", target_port=80),))
     )
-    assert len(listening_sockets.unreached_ports(task, 1, "10.0.1.3")) == warnings
+    assert len(port_check.unreached_ports(task, 1, "10.0.1.3")) == warnings
