@@ -26,6 +26,10 @@ _BRIDGE_GATEWAY: Final = r"(?<![\d.])172\.17\.0\.1(?![\d/])"
 _ADDRESS: Final = r"(?<![\d.])(?:10|172)(?:\.\d{1,3}){3}(?:/\d{1,2})?(?![\d.])"
 _GIVES_TRUST: Final = re.compile(r"(?i)trust|allow|real.?ip|remote.?ip|white.?list|require ip")
 _COMMENT: Final = re.compile(r"(?m)^\s*(#|;|//).*$")
+_OWN_SCHEME: Final = re.compile(r"(?i)proxy_set_header\s+X-Forwarded-Proto\s+[\"']?\$scheme\b")
+_ALLOWS: Final = re.compile(r"\ballow\s+(?!127\.|::1\b)[\da-f]*[.:][\da-f.:/]+\s*;")
+_READ_SCHEME: Final = "write: proxy_set_header X-Forwarded-Proto $http_x_forwarded_proto;"
+_READ_ADDRESS: Final = f"add: set_real_ip_from {_OF_CLUSTERS}; real_ip_header X-Forwarded-For;"
 
 RULES = RuleTable()
 
@@ -51,9 +55,10 @@ def _host_gateway(service: ServicePart) -> FoundInService:
 @RULES.add(
     "trusted-range",
     Severity.NOTE,
-    "Trust in Docker's addresses",
+    "Trust in the wrong address or scheme",
     "The networks of a cluster are not in 172.16.0.0/12. A program that trusts only that range "
-    "turns its neighbours away, or takes its proxy's address for that of each visitor. Variables, "
+    "turns its neighbours away, or takes its proxy's address for that of each visitor. An nginx "
+    "with a domain must read the visitor's address and scheme from the proxy's headers. Variables, "
     "commands, labels, configs and the configuration files in mounted paths are searched.",
     f"trust {_OF_CLUSTERS} too; see docs/reference/networking.md#which-addresses-to-trust",
     in_deploy=True,
@@ -67,7 +72,10 @@ def _trusted_range(project: Project) -> Found:
     kept = [subnet for pool in pools for subnet in _networks_in(pool.text("subnet"))]
     for service in project.services:
         texts = [(place, "it", text) for place, text in _settings(service)]
-        for place, name, text in (*texts, *_files(project, service)):
+        files = list(_files(project, service))
+        if service.below("x-stack").has("http"):
+            yield from _of_nginx(files)
+        for place, name, text in (*texts, *files):
             if trusted := _trusted_of_docker(text, kept):
                 yield (
                     place,
@@ -125,8 +133,19 @@ def _files(project: Project, service: ServicePart) -> Iterator[tuple[KeyLocation
             paths.append((reference.place, config.text("file"), True))
     for place, path, is_own in paths:
         for file, text in project.read_settings(path, is_of_project=is_own):
-            if "172." in text:
-                yield place, file, _COMMENT.sub("", text)
+            yield place, file, _COMMENT.sub("", text)
+
+
+def _of_nginx(files: list[tuple[KeyLocation, str, str]]) -> Found:
+    """Yield the lines of an nginx behind the reverse proxy that take the proxy for the visitor."""
+    knows_visitors = any("set_real_ip_from" in text for _, _, text in files)
+    for place, name, text in files:
+        if _OWN_SCHEME.search(text):
+            effect = "which is http behind the proxy, so the site may redirect to itself"
+            yield place, f"{name} has X-Forwarded-Proto $scheme, {effect}", _READ_SCHEME
+        if _ALLOWS.search(text) and not knows_visitors:
+            effect = "so it compares the proxy's address, and not the visitor's"
+            yield place, f"{name} has allow without set_real_ip_from, {effect}", _READ_ADDRESS
 
 
 def _trusted_of_docker(text: str, kept: list[ipaddress.IPv4Network]) -> str:

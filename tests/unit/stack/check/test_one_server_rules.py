@@ -63,6 +63,30 @@ def test_mounted_files_are_searched_without_their_comments(tmp_path: Path) -> No
         assert found[0] == found[1]
 
 
+@pytest.mark.parametrize(
+    ("lines", "domain", "fix"),
+    [
+        ("proxy_set_header X-Forwarded-Proto $scheme;", "a.test", "$http_x_forwarded_proto;"),
+        ("proxy_set_header X-Forwarded-Proto $scheme;", "", ""),
+        ("# proxy_set_header X-Forwarded-Proto $scheme;", "a.test", ""),
+        ("proxy_set_header X-Forwarded-Proto $http_x_forwarded_proto;", "a.test", ""),
+        ("allow 192.0.2.0/24; deny all;", "a.test", "set_real_ip_from 10.192.0.0/10;"),
+        ("allow 2001:db8::/32;", "a.test", "set_real_ip_from 10.192.0.0/10;"),
+        ("allow 192.0.2.1; set_real_ip_from 10.192.0.0/10;", "a.test", ""),
+        ("allow all; allow 127.0.0.1;", "a.test", ""),
+    ],
+)
+def test_an_nginx_with_a_domain_must_read_the_headers_of_the_proxy(
+    tmp_path: Path, lines: str, domain: str, fix: str
+) -> None:
+    (tmp_path / "nginx.conf").write_text(lines)
+    http = f", x-stack: {{http: {domain}}}" if domain else ""
+    text = f"services: {{web: {{image: nginx, volumes: ['./nginx.conf:/n.conf:ro']{http}}}}}"
+    source = Source((SourceFile(str(tmp_path / "a.yml"), text.encode()),), str(tmp_path), {})
+    fixes = [one.instead for one in check(source, "shop") if one.rule == "trusted-range"]
+    assert [fix in found for found in fixes] == ([True] if fix else [])
+
+
 def test_the_address_of_dockers_bridge_counts_as_host_gateway() -> None:
     assert messages("host-gateway", web("environment: {DB: 'canary@172.17.0.1:5432'}"))
     assert not messages("host-gateway", web("environment: {DB: 172.17.0.12}"))
