@@ -2,7 +2,8 @@
 
 A site with PostgreSQL goes through each event under Compose and on three nodes. The cluster may
 fail no more requests and lose no write, and its reports must be true. The events that strike a
-whole server follow, one at a time, then the default backups, and patching comes last. Needs root.
+whole server follow, one at a time, then the default backups, and patching comes last. The form
+`django` has releases of its own, and no events. Needs root.
 """
 
 import argparse
@@ -16,7 +17,7 @@ from tools.lab.ending import until_signal
 from tools.lab.evidence import save_evidence
 from tools.lab.host import ROOT
 from tools.lab.lab import Lab
-from tools.visitors import patching, table
+from tools.visitors import django_form, patching, table
 from tools.visitors.booting_servers import booted
 from tools.visitors.comparison import Case, compare
 from tools.visitors.events import EVENTS, WITH_OWN_DISKS, name_of
@@ -102,7 +103,10 @@ def main() -> int:
     """Run the soak test in a lab of its own."""
     options = _options()
     names = list(dict.fromkeys(options.events)) or _NAMES
+    if options.form == django_form.FORM:
+        names = []
     events = [_EVENTS[name] for name in names if name in _EVENTS]
+    has_django = options.form == django_form.FORM or not (options.form or options.events)
     forms = [options.form] if options.form else FORMS
     cases = [Case(event, form) for event in events for form in forms]
     server_events = [_SERVER_EVENTS[name] for name in names if name in _SERVER_EVENTS]
@@ -116,7 +120,7 @@ def main() -> int:
     results.mkdir(parents=True, exist_ok=True)
     directory = Path(tempfile.mkdtemp(prefix="visitors-", dir=results))
     print(f"The projects, requests, reports and logs are kept in {directory}\n", flush=True)
-    if cases or server_cases:
+    if cases or server_cases or has_django:
         with Lab("visitors", subnet="10.110.0.0/24", engine=options.engine) as lab:
             lab.down()  # what a run that was killed has left
             lab.checkout = options.checkout.resolve()
@@ -125,6 +129,8 @@ def main() -> int:
                 with serving(lab, COMPOSE_HOST, directory) as servers:
                     if cases:
                         violations += soak(cases, servers, options.jobs)
+                    if has_django:
+                        violations += django_form.violations(servers)
                     if server_cases:
                         violations += soak_servers(server_cases, servers)
             finally:
@@ -154,7 +160,9 @@ def _options() -> argparse.Namespace:
     )
     parser.add_argument("events", nargs="*", metavar="EVENT", help="default: all")
     parser.add_argument(
-        "--form", choices=FORMS, help="of the compose file; default: all of an event"
+        "--form",
+        choices=(*FORMS, django_form.FORM),
+        help="of the compose file; default: all of an event",
     )
     parser.add_argument(
         "--servers", action="store_true", help="add all events that strike a server to those named"
@@ -176,6 +184,8 @@ def _options() -> argparse.Namespace:
             parser.error(f"--form: {name} does not run in the form {options.form}")
     if options.servers:
         options.events += _SERVER_EVENTS
+    if options.form == django_form.FORM and options.events:
+        parser.error(f"--form: {options.form} has no events")
     if options.jobs < 1:
         parser.error(f"--jobs: {options.jobs} is below the minimum of 1")
     if not (options.checkout / ".venv/bin/stackd").exists():
