@@ -2,6 +2,8 @@
 
 from typing import Any
 
+import pytest
+
 from tools.lab.cluster import Cluster, idle, lean, wait_for
 
 QUICK = {"monitor": "1ms"}
@@ -41,6 +43,25 @@ def test_a_domain_that_has_answered_once_decides_each_later_release(cluster: Clu
     said = cluster.deploy("shop", gives_up, "--atomic", code=3)
     assert "exit code 0, before it answered for shop.test on port 8000" in said.stderr
     assert "| no database" in said.stderr
+
+
+@pytest.mark.variant(of="test_a_domain_that_has_answered_once_decides_each_later_release")
+def test_a_service_behind_the_one_with_the_domain_must_listen_again(cluster: Cluster) -> None:
+    def behind(script: str) -> dict[str, Any]:
+        app = idle(update_config=QUICK) | {"command": ["sh", "-c", script]}
+        front = site(LISTENS)["web"] | {"depends_on": ["app"]}
+        return {"web": front, "app": app | {"stop_grace_period": "0s"}}
+
+    def open_ports() -> list[int]:
+        tasks = cluster.api("GET", "/tasks")
+        return [port for task in tasks for port in task["Status"].get("OpenPorts", ())]
+
+    cluster.deploy("shop", behind("exec busybox httpd -f -p 9000"))
+    wait_for("the port of app", lambda: 9000 in open_ports())
+    said = cluster.deploy("shop", behind("sleep 999"), "--timeout=8", code=5)
+    assert "shop_app" in said.stderr
+    assert "accepts no connections on port 9000" in said.stderr
+    cluster.deploy("shop", behind("exec busybox httpd -f -p 9001"))
 
 
 def test_a_slow_start_fails_an_update_and_the_next_deployment_keeps_its_container(
