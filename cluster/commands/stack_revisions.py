@@ -74,6 +74,8 @@ def record_revision(
     revisions = tx.state.revisions_of(name)
     if inputs is None:
         inputs = inputs_of(tx.state, name)
+        if inputs is not None and not _images(revision) <= _images(revisions[-1]):
+            inputs = replace(inputs, commit=None)  # another client has set an image
     if revisions and revisions[-1].is_same_as(revision):
         tx.update(replace(revisions[-1], logins=revision.logins, inputs=inputs))
         return stack.revision
@@ -97,6 +99,10 @@ def inputs_of(state: ClusterState, name: str) -> DeploymentInputs | None:
     """Return the inputs of a stack's newest revision, None if it has none."""
     revisions = state.revisions_of(name)
     return revisions[-1].inputs if revisions else None
+
+
+def _images(revision: StackRevision) -> set[str]:
+    return {spec.image for spec in revision.services}
 
 
 def _first_that_fits(state: ClusterState, stack: Stack, revisions: Sequence[StackRevision]) -> int:

@@ -470,7 +470,7 @@ class Deployment:
         if isinstance(self._described, ProjectStack):
             former = remembered(self._client, name).inputs if found.observed.services else None
             steps = [*found.steps, *found.removals]
-            inputs = inputs_after(self._described, found.observed, steps, former)
+            inputs = inputs_after(self._wanted, found.observed, steps, former)
             about["Inputs"] = msgspec.to_builtins(inputs)
         logins = self._logins()
         applied = apply(self._client, name, found.steps, self._notify, logins, about)

@@ -72,6 +72,7 @@ class StackSpec(msgspec.Struct, frozen=True):
     external_configs: tuple[str, ...] = ()  # must exist already
     notes: tuple[Notice, ...] = ()  # values that are not applied as they stand
     built_images: tuple[str, ...] = ()  # as in `Compose`
+    has_new_images: bool = False  # this command has built some of those
     disabled: tuple[str, ...] = ()  # full names of the services whose profiles are not enabled
     profile_images: tuple[str, ...] = ()  # as in `Compose`, as far as the managers take them
     pre_deploy: tuple[str, ...] = ()  # full names of the jobs that run before the other services

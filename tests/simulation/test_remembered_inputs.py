@@ -3,6 +3,7 @@
 import json
 import shlex
 import shutil
+import subprocess
 from http import HTTPStatus
 from pathlib import Path
 from typing import Any
@@ -307,3 +308,58 @@ def test_another_project_with_the_same_services_is_no_twin(
     describe(shop, top, web={"volumes": second})
     shop.stack(*DEPLOY)
     assert shop.cluster.state.service_by_name("first_web") is not None
+
+
+def git(*arguments: str) -> str:
+    who = ("-c", "user.name=Ann", "-c", "user.email=ann@example.com")
+    done = subprocess.run(["git", *who, *arguments], capture_output=True, text=True, check=True)
+    return done.stdout.strip()
+
+
+def commit_all(subject: str) -> str:
+    git("init", "-q")
+    git("add", ".")
+    git("commit", "--allow-empty", "-m", subject)
+    return git("rev-parse", "--short", "HEAD")
+
+
+def commits(shop: Shop) -> list[str]:
+    return shop.stack("history", "shop", "--format", "<{{.Commit}}>").splitlines()
+
+
+def test_the_history_has_the_commit_and_a_rollback_carries_it(shop: Shop) -> None:
+    describe(shop, web={"command": "one"})
+    first = commit_all("Open the \x1bshop")
+    shop.stack(*DEPLOY, "-d")
+    describe(shop, web={"command": "two"})
+    shop.stack(*DEPLOY, "-d")
+    shop.stack("rollback", "shop", "-d")
+    clean = f"<{first} Open the shop>"
+    assert commits(shop) == [clean, f"<{first} (uncommitted changes) Open the shop>", clean]
+    assert first in shop.stack("history", "shop")
+
+
+def test_a_commit_that_changes_no_service_writes_nothing(shop: Shop) -> None:
+    describe(shop, web={})
+    commit_all("Open the shop")
+    shop.stack(*DEPLOY, "-d")
+    before = shop.cluster.state.revision
+    commit_all("Edit the manual")
+    shop.stack(*DEPLOY, "-d")
+    assert shop.cluster.state.revision == before
+
+
+def test_an_image_that_another_client_has_set_has_no_commit(shop: Shop) -> None:
+    describe(shop, web={})
+    first = commit_all("Open the shop")
+    shop.stack(*DEPLOY, "-d")
+    shop.stack("service", "update", "-d", "--no-resolve-image", "--image", "other", "shop_web")
+    shop.stack("rollback", "shop", "1", "-d")
+    assert commits(shop) == [f"<{first} Open the shop>", "<>", f"<{first} Open the shop>"]
+
+
+def test_a_project_that_git_does_not_track_has_no_commit(shop: Shop) -> None:
+    commit_all("Begin with nothing")
+    describe(shop, web={})
+    shop.stack(*DEPLOY, "-d")
+    assert "COMMIT" not in shop.stack("history", "shop")

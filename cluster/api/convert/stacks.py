@@ -15,6 +15,7 @@ from cluster.commands.images.database_images import database_images
 from cluster.commands.stack_revisions import has_drifted, inputs_of, services_of_stack
 from cluster.model.images.data_image import DataImage
 from cluster.model.services.service import ServiceSpec
+from cluster.model.spec_struct import kept
 from cluster.model.stack import Rollout, StackRevision
 from cluster.model.units import Timestamp, after
 from cluster.store.backup_pins import pins_of_revision
@@ -124,11 +125,13 @@ def revision_json(state: ClusterState, revision: StackRevision) -> dict[str, Any
     secrets = [one.spec for one in map(state.secrets.get, revision.secrets) if one]
     paths = dict(pair for one in secrets for pair in path_versions(one.name, one.labels).items())
     configs = (state.configs.get(one) for one in revision.configs)
+    commit = revision.inputs.commit if revision.inputs is not None else None
     return {
         "Number": revision.number,
         "CreatedAt": rfc3339(revision.meta.created_at),
         "Author": revision.author,
         "Message": revision.message,
+        **kept(Commit=commit and msgspec.to_builtins(commit) | {"Text": str(commit)}),
         "Services": [{"Name": spec.name, "Image": spec.image} for spec in revision.services],
         "Networks": [network.spec.name for network in revision.networks],
         "Secrets": sorted(secret.name for secret in secrets),

@@ -76,7 +76,8 @@ def history(client: EngineClient, stack: str, *, revision: int | None, listing: 
     Each deployment that changes something creates a revision. IMAGES lists the images that changed
     in the revision, with shortened digests. FILES lists the mounted project paths that were added
     or edited. BACKUP is when the revision's data was backed up for 'stack rollback --with-data'.
-    Contents of files, secrets and configs are not shown.
+    COMMIT is that of the git checkout that was deployed. Contents of files, secrets and configs are
+    not shown.
     """
     refuse_service(client, stack, "history", takes_stack=True)
     if revision is not None:
@@ -93,6 +94,8 @@ def history(client: EngineClient, stack: str, *, revision: int | None, listing: 
         columns["NewFiles"] = "FILES"
     if any("Backups" in one for one in found):
         columns["Backup"] = "BACKUP"
+    if any("Commit" in one for one in found):
+        columns["Commit"] = "COMMIT"
     listing.show(rows, columns)
     if listing.form == "table" and found and stack_state(client, stack).get("HasDrifted"):
         say(
@@ -110,6 +113,7 @@ def _row(revision: Json, former: Json | None, now_s: float) -> Json:
         "Age": age(revision["CreatedAt"], now_s),
         "Author": revision["Author"],
         "Message": revision["Message"],
+        "Commit": revision.get("Commit", {}).get("Text", ""),
         "Services": len(revision["Services"]),
         "Images": ", ".join(dict.fromkeys(images)),
         "NewImages": _new_images(revision, former),

@@ -125,7 +125,7 @@ def pin_images(wanted: StackSpec, pushed: Mapping[str, Distribution]) -> StackSp
             if step_image is not None:
                 steps.append(with_digest(step, Distribution(step_image.digest)))
         services.append(with_step_images(spec, steps))
-    return msgspec.structs.replace(wanted, services=tuple(services))
+    return msgspec.structs.replace(wanted, services=tuple(services), has_new_images=bool(pushed))
 
 
 def _has_docker() -> bool:

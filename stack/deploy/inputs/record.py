@@ -1,7 +1,7 @@
 """Lists the inputs of a deployment, which the managers store with its revision.
 
 `stack.engine_api.deployment_inputs` defines them, and `lost_variables` compares them with the next
-deployment. Only names leave this machine.
+deployment. Only names and the subject of the commit leave this machine.
 """
 
 import os
@@ -13,6 +13,7 @@ import msgspec
 
 from stack.compose.loader import Reading
 from stack.compose.source import STDIN_NAME, Source
+from stack.deploy.inputs.checkout import commit_of
 from stack.deploy.inputs.project_stack import ProjectStack
 from stack.deploy.planning.plan import ObservedStack, Step
 from stack.engine.client import EngineClient
@@ -90,7 +91,11 @@ def inputs_after(
             files[name] = tuple(sorted({*own, *files.get(name, ())}))
         base = former if loaded.services or wanted.keeps_existing else inputs
         inputs = msgspec.structs.replace(base, variables=inputs.variables, service_files=files)
-    return inputs.within_limit()
+    commit = former.commit if former is not None else None
+    if any(step.action in ("create", "update") for step in steps):  # else a push would write
+        is_built = wanted.has_new_images if wanted.built_images else None
+        commit = commit_of(reading.source.directory, is_built=is_built)
+    return msgspec.structs.replace(inputs, commit=commit).within_limit()
 
 
 def own_inputs(reading: Reading) -> DeploymentInputs:

@@ -75,6 +75,7 @@ export function History({ stack, revision, hasDrifted, service }) {
             html`<button type="button" class="quiet linked" onClick=${() => rollBackStack(stack, one)}>Roll ${service ? "the stack " : ""}back to this</button>`
           }
         </header>
+        ${one.Commit && html`<p>Commit ${one.Commit.Text}</p>`}
         ${one.Message && html`<p>${one.Message}</p>`}
         ${
           one.isFirst
