@@ -35,7 +35,7 @@ from cluster.agent.task_machine import (
 )
 from cluster.errors import ClusterError, Unavailable
 from cluster.model.ids import TaskId
-from cluster.model.tasks.observed_container import PortState, completion_message
+from cluster.model.tasks.observed_container import PortState, completion_message, was_killed
 from cluster.model.tasks.task import NO_ERROR, ContainerStatus, Task, TaskError, TaskStatus
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
@@ -367,7 +367,7 @@ class TaskRunner:
                         await self._wait_drained(self.task)
                     if self._has_started():
                         await self._hooks.run_pre_stop(self.task)
-                    await self._controller.shutdown()
+                    await self._shut_down()
                 case Step.REPORT_SHUTDOWN if self.task.steps:
                     await self._controller.stop_steps()
                 case Step.REMOVE:
@@ -378,6 +378,14 @@ class TaskRunner:
         except ClusterError as error:
             return error
         return None
+
+    async def _shut_down(self) -> None:
+        """Stop the container, and note for the next report whether it had to be killed."""
+        await self._controller.shutdown()
+        container = self._controller.container
+        if container is not None and was_killed(container):
+            grace_ns = self.task.stop_grace_ns
+            self.status = msgspec.structs.replace(self.status, killed_after_ns=grace_ns)
 
     async def _await_report_of_writes(self) -> ClusterError | None:
         """Wait for that report, unless the task is dismissed: then no leader awaits its end."""
@@ -497,6 +505,7 @@ class TaskRunner:
             warnings=tuple(warnings) or self.status.warnings,
             unsafe_databases=() if report.state.is_terminal else self.status.unsafe_databases,
             runs_init_scripts=self._controller.runs_init_scripts,
+            killed_after_ns=self.status.killed_after_ns,
             port_wait_ns=self._port_wait_ns() if report.state.is_terminal else 0,
         ).with_error(error)
         if report.state is TaskState.RUNNING:

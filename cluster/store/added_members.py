@@ -55,6 +55,7 @@ PASSED_OVER: Final = frozenset(
         "TaskStatus.busy_ports",
         "Service.redirect_loops",  # the next leader asks again
         "StackRevision.inputs",  # the stack's next deployment sends them again
+        "TaskStatus.killed_after_ns",  # only a warning depends on it
         "TaskStatus.reason",  # without these four, the task shows the text of its error
         "TaskStatus.detail",
         "TaskStatus.remedy",

@@ -74,6 +74,7 @@ class TaskStatus(TypedDict, total=False):
     OpenPorts: list[int]
     ClosedPorts: list[int]
     PortWait: int
+    KilledAfter: int
     PortStatus: Json
     ContainerStatus: Json
 

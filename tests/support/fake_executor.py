@@ -32,6 +32,7 @@ class FakeContainer:
     cause: str = ""
     ports: tuple[PortConfig, ...] = ()
     hostname: str = ""
+    stop_signal: str = ""
     is_stopped: bool = False
     has_start_period: bool = False
     has_volume: bool = False

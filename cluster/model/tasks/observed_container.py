@@ -1,6 +1,6 @@
 """A task's container as the executor observes it for the agent."""
 
-from typing import Literal, NamedTuple, Self
+from typing import Final, Literal, NamedTuple, Self
 
 from msgspec.structs import replace
 
@@ -10,6 +10,9 @@ from cluster.model.spec_struct import Labels, ObjectStruct
 from stack.engine_api.rollout_rules import COMPLETED_FOR_GOOD, STOPPED_FROM_OUTSIDE
 from stack.engine_api.task_reasons import TaskReason
 from stack.engine_api.well_known import MAY_COMPLETE_LABEL
+
+_KILLED: Final = 128 + 9
+"""The exit code of a container that SIGKILL has ended."""
 
 Phase = Literal["created", "running", "ended", "removed"]
 Health = Literal["none", "starting", "healthy", "unhealthy"]
@@ -40,6 +43,12 @@ class ObservedContainer(ObjectStruct, frozen=True, kw_only=True, gc=False):
     def out_of_memory(self) -> Self:
         """Return the container as one that the kernel has killed for lack of memory."""
         return replace(self, cause="out of memory", reason="out-of-memory")
+
+
+def was_killed(container: ObservedContainer) -> bool:
+    """Whether SIGKILL has ended a container that was to stop at another signal."""
+    is_asked_for = container.stop_signal.upper().removeprefix("SIG") in ("KILL", "9")
+    return container.exit_code == _KILLED and container.reason == "exited" and not is_asked_for
 
 
 def completion_message(container: ObservedContainer, service_labels: Labels) -> str:

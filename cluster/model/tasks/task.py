@@ -111,6 +111,7 @@ class TaskStatus(ObjectStruct, frozen=True, kw_only=True, gc=False):
     ] = ()  # those of the closed ones that listen, and have no free worker
     runs_init_scripts: bool = False  # as a new database does that has no health check
     port_wait_ns: int = 0  # how long it had waited only for its ports, if it has ended meanwhile
+    killed_after_ns: int = 0  # its grace period, if its container had to be killed after that
 
     def with_error(self, error: TaskError) -> Self:
         """Return the status with another error, or with `NO_ERROR`."""

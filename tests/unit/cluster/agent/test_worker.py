@@ -8,8 +8,9 @@ from cluster.errors import ClusterError, NotFound, Unavailable
 from cluster.model.ids import NodeId, TaskId
 from cluster.model.services.container import ContainerSpec, Mount
 from cluster.model.services.service import TaskSpec
-from cluster.model.tasks.task import OneOff
+from cluster.model.tasks.task import OneOff, StopTimeout
 from cluster.model.tasks.task_state import TaskState
+from cluster.model.units import SECOND_NS
 from cluster.rpc.messages import ManagerAddress
 from tests.support.captured_logs import captured_logs
 from tests.support.fake_executor import FakeContainer, FakeExecutor
@@ -443,3 +444,30 @@ async def test_an_end_waits_for_the_report_of_writes_until_the_task_is_dismissed
         else:
             is_reported.set()
             await bench.until_state(S.SHUTDOWN)
+
+
+@pytest.mark.parametrize(
+    ("exit_code", "stop_signal", "timeout", "killed_after_s"),
+    [
+        (137, "", None, 10),
+        (137, "SIGINT", StopTimeout(grace_ns=3 * SECOND_NS), 3),
+        (143, "", None, 0),
+        (137, "SIGKILL", None, 0),
+        (137, "", StopTimeout(grace_ns=0), 0),
+    ],
+)
+async def test_a_kill_after_the_grace_period_is_reported_unless_it_was_asked_for(
+    tmp_path: Path,
+    exit_code: int,
+    stop_signal: str,
+    timeout: StopTimeout | None,
+    killed_after_s: int,
+) -> None:
+    async with at_work(tmp_path) as bench:
+        bench.executor.stop_exit_code = exit_code
+        bench.assign(a_task("one"))
+        await bench.until_state(S.RUNNING)
+        bench.executor.change(ONE, stop_signal=stop_signal)
+        bench.change(replace(a_task("one", S.SHUTDOWN), stop_timeout=timeout))
+        await bench.until_state(S.SHUTDOWN)
+        assert bench.worker.reporter.newest[ONE].killed_after_ns == killed_after_s * SECOND_NS
