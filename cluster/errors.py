@@ -4,6 +4,7 @@
     ├── InvalidArgument      the request is invalid: change it               (HTTP 400)
     ├── FailedPrecondition   the state does not allow the request now        (HTTP 400)
     │   ├── DiskFull         a node's disk has no room for the data
+    │   ├── DamagedBackup    a backup differs from its checksums
     │   ├── Unaccepted       the change takes something away without consent
     │   ├── PauseTimeout     containers would be paused for longer than allowed
     │   ├── Superseded       a newer generation of the cluster exists
@@ -141,6 +142,10 @@ class FailedPrecondition(ClusterError):
 
 class DiskFull(FailedPrecondition):
     """A node's disk has no room for the data of a volume or a backup."""
+
+
+class DamagedBackup(FailedPrecondition):
+    """A node refuses to restore a backup that differs from its checksums."""
 
 
 class Unaccepted(FailedPrecondition):

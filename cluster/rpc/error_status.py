@@ -21,6 +21,7 @@ _CODES: Final[dict[type[errors.ClusterError], grpc.StatusCode]] = {
     errors.FailedPrecondition: grpc.StatusCode.FAILED_PRECONDITION,
     errors.PauseTimeout: grpc.StatusCode.FAILED_PRECONDITION,
     errors.DiskFull: grpc.StatusCode.FAILED_PRECONDITION,
+    errors.DamagedBackup: grpc.StatusCode.FAILED_PRECONDITION,
     errors.Superseded: grpc.StatusCode.FAILED_PRECONDITION,
     errors.Contested: grpc.StatusCode.FAILED_PRECONDITION,
     errors.NotFound: grpc.StatusCode.NOT_FOUND,

@@ -8,7 +8,14 @@ from typing import Final
 
 import msgspec
 
-from cluster.errors import ClusterError, DiskFull, FailedPrecondition, PauseTimeout, Unavailable
+from cluster.errors import (
+    ClusterError,
+    DamagedBackup,
+    DiskFull,
+    FailedPrecondition,
+    PauseTimeout,
+    Unavailable,
+)
 from cluster.model.ids import NodeId
 from cluster.model.messages.container_request import ContainerRequest
 from cluster.model.messages.node_step import NodeStep
@@ -128,5 +135,9 @@ class RunningRequest:
             return error_of_kind(part.kind, part.error, "") or Unavailable(part.error)
         text = part.error.removesuffix(f": {part.hint}") if part.hint else part.error
         sent = error_of_kind(part.kind, part.error, "")
-        kind = type(sent) if isinstance(sent, DiskFull | PauseTimeout) else FailedPrecondition
+        kind = (
+            type(sent)
+            if isinstance(sent, DamagedBackup | DiskFull | PauseTimeout)
+            else FailedPrecondition
+        )
         return kind(f"node {self.node_name}: {text}", part.hint)

@@ -11,7 +11,6 @@ from typing import NamedTuple
 import msgspec
 
 from stack.engine.payloads import Json, Named, Service, Task
-from stack.engine_api.docker_phrases import NO_BIND_SOURCE
 from stack.engine_api.host_paths import PATH_LABEL, held_paths_in, normal_path
 from stack.engine_api.path_records import Content, PathRecord
 from stack.engine_api.project_files import TARGETS
@@ -198,9 +197,9 @@ def _missing_sources(tasks: Iterable[Task]) -> set[tuple[str, str]]:
             if status["State"] == "shutdown" and mount.get("ReadOnly"):
                 continue
             key = task["ServiceID"], normal_path(mount.get("Source", ""))
-            if NO_BIND_SOURCE in status.get("Err", ""):
+            if status.get("Reason") == "no-bind-source":
                 rejected.add(key)
-            else:
+            elif status["State"] != "rejected" or "Reason" in status:  # 0.7.0 stored no reason
                 had.add(key)
     return rejected - had
 

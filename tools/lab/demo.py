@@ -15,7 +15,6 @@ from pathlib import Path
 from typing import Any
 from urllib.request import ProxyHandler, build_opener
 
-from stack.engine_api.phrases import RESTORE_COMMAND
 from tools.lab.host import ROOT, LabError, home_cgroup, kill, remember, running
 from tools.lab.lab import Lab
 from tools.lab.shell import argv_in_shell, require_outside_shell, shell_environment
@@ -125,7 +124,7 @@ def lose_database(lab: Lab, url: str) -> None:
     wait_for(f"the manager to notice that {host} is down", lambda: node not in ready_nodes(lab))
     stack(lab, "node", "ls")
     wait_for("the next step", lambda: any(map(has_offer, lab.stackd(1, "GET", "/tasks"))))
-    arguments = RESTORE_COMMAND.after(stack(lab, "status", "shop")).partition("`")[0]
+    arguments = stack(lab, "status", "shop").split("`stack backup restore ")[1].partition("`")[0]
     stack(lab, "backup", "restore", *arguments.split())
     expect(url, before)
     say("all orders are back; any placed after the last backup would have been lost")
@@ -136,7 +135,7 @@ def lose_database(lab: Lab, url: str) -> None:
 
 def has_offer(task: dict[str, Any]) -> bool:
     """Whether a task waits for a lost volume, and names the command that restores it."""
-    return RESTORE_COMMAND.is_in(task["Status"].get("Err", ""))
+    return bool(task["Status"].get("Reason") == "data-restorable")
 
 
 @contextmanager

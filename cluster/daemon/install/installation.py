@@ -33,7 +33,6 @@ from cluster.daemon.settings.options import Settings, command_arguments, config_
 from cluster.engine.client import EngineClient
 from cluster.errors import ClusterError, FailedPrecondition
 from cluster.network.firewall.host_firewall import saved_rules
-from stack.engine_api.phrases import PACKAGE_STAYS, PURGE_DELETES
 from stack.engine_api.releases import upgrade_refusal
 from stack.engine_api.user_chain import (
     CONSENT_VARIABLE,
@@ -184,10 +183,10 @@ class Installation:
         if is_member:
             click.echo(_REMAINING)
         if not purge and state.root.exists():
-            click.echo(f"The state of the node stays in {state.root}: {PURGE_DELETES}")
+            click.echo(f"The state of the node stays in {state.root}: --purge deletes it")
         above = Path(sys.prefix).parent  # the directory of an archive has the interpreter in it
         package = above if (above / "release.json").exists() else sys.prefix
-        click.echo(f"{PACKAGE_STAYS} in {package}")
+        click.echo(f"The package itself stays in {package}")
 
     def _remove_network_leftovers(self, *, purge: bool) -> None:
         warnings = remove_networks(self.state_dir / "netd"), remove_iptables_rules()

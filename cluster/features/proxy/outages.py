@@ -23,10 +23,9 @@ from cluster.store.outages import live_tasks, up_since
 from cluster.store.previews import is_preview
 from cluster.store.proxy import claimed_routes, proxy_service
 from cluster.store.state import ClusterState
-from stack.engine_api.docker_phrases import NO_SUITABLE_NODE
 from stack.engine_api.extensions import HttpRoute, routes_of
-from stack.engine_api.phrases import PORT_CLOSED
 from stack.engine_api.proxy import STACK
+from stack.engine_api.task_reasons import UNPLACED
 from stack.engine_api.wording import name_some
 
 _MOST_NAMED: Final = 3  # a line of an alert is short
@@ -95,7 +94,7 @@ def is_starting(state: ClusterState, service: Service) -> bool:
         and task.status.state < TaskState.RUNNING
         and not task.restarts
         and task.status.failed_check is None
-        and NO_SUITABLE_NODE not in task.status.error
+        and task.status.reason not in UNPLACED
         for task in state.tasks.each("service", service.id)
     )
 
@@ -148,7 +147,7 @@ def _of_port(
     reason = "has no healthy task"
     remedy = f"see why: `stack service ps {service.spec.name}`"
     if is_silent and any(port in task.status.closed_ports for task in tasks):
-        reason = f"{PORT_CLOSED}{port}"
+        reason = f"accepts no connections on port {port}"
     is_on_its_way = is_starting(state, service) or any(task.is_serving for task in tasks)
     has_failed = cause is not None and cause.severity != "note"
     if is_silent and is_on_its_way and not has_failed:

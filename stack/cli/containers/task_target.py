@@ -11,7 +11,6 @@ from stack.console.service_names import refuse_name_of_project, service_called
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Service, Task, node_name
 from stack.engine_api.docker_phrases import NO_SUCH_CONTAINER
-from stack.engine_api.phrases import NOT_HEALTHY_YET
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.errors import NotFound, StackError, UsageError
 from stack.translate.object_names import stack_label
@@ -171,4 +170,4 @@ def _is_starting(task: Task) -> bool:
     """Whether a task's container runs, and waits for its health check or a domain's port."""
     status = task["Status"]
     awaits_port = status["State"] == "starting" and bool(status.get("ClosedPorts"))
-    return awaits_port or NOT_HEALTHY_YET.begins(status.get("Err", ""))
+    return awaits_port or status.get("Reason") == "not-healthy-yet"

@@ -16,6 +16,7 @@ from stack.deploy.waiting.schedule_status import is_scheduled, schedule_line
 from stack.deploy.waiting.task_status import task_warnings
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Service, ServiceStatus, Task, node_name
+from stack.engine_api.docker_phrases import NO_SUITABLE_NODE
 from stack.engine_api.well_known import EXTENSION_LABEL
 
 SERVICE_COLUMNS = table_columns("ID", "Name", "Mode", "Replicas", "Image", "Ports")
@@ -111,6 +112,19 @@ def show_tasks(
     rows = [
         _task_row(task, services, nodes, now_s) | more_fields.get(task["ID"], {}) for task in tasks
     ]
+    offers: dict[str, None] = {}
+    for task, row in zip(tasks, rows, strict=True):
+        status = task.get("Status", {})
+        if (
+            listing.form == "table"
+            and not listing.quiet
+            and status.get("Reason") == "data-restorable"
+        ):
+            # A cell would cut the command, so that stands below the table.
+            if row["DesiredState"] != "Shutdown":
+                offers[status["NextStep"]] = None
+            if not listing.is_whole:
+                row["Error"] = f"{NO_SUITABLE_NODE} ({status['Cause']})"
     rows.sort(key=lambda row: natural_order(row["Name"]))
     if is_table(listing.form):
         previous = ""
@@ -118,15 +132,6 @@ def show_tasks(
             name = row["Name"]
             row["Name"] = f"\\_ {name}" if name == previous else name
             previous = name
-    offers: dict[str, None] = {}
-    if listing.form == "table" and not listing.quiet and any(row["Error"] for row in rows):
-        # `stack` starts faster without this import.
-        from stack.engine_api.task_errors import explain, is_with_offer, without_offer
-
-        for row in rows:  # a cell would cut the command
-            if row["DesiredState"] != "Shutdown" and is_with_offer(row["Error"]):
-                offers[explain(row["Error"]).next_step] = None
-            row["Error"] = row["Error"] if listing.is_whole else without_offer(row["Error"])
     listing.show(rows, TASK_COLUMNS)
     for offer in offers:
         say(f"\n{one_line(f'A task lacks its data. {offer}')}", err=True)

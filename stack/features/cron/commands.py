@@ -12,9 +12,7 @@ from stack.console.terminal import say
 from stack.deploy.job_triggers import check_may_run, is_manual_job
 from stack.deploy.waiting.schedule_status import is_scheduled, moment, outcome, schedule_line
 from stack.engine.client import EngineClient
-from stack.engine.payloads import Json, Service
-from stack.engine_api.docker_phrases import NON_ZERO_EXIT
-from stack.engine_api.phrases import EXITED_WITH
+from stack.engine.payloads import Json, Service, Task
 from stack.errors import StackError
 
 _POLL_S = 0.3
@@ -47,17 +45,19 @@ def _wait_for_run(client: EngineClient, service_id: str, name: str, number: int)
     shown_reasons: set[str] = set()
     while True:
         time.sleep(_POLL_S)
-        if _has_completed(find_service(client, service_id), name, number):
+        service = find_service(client, service_id)
+        tasks = client.tasks({"service": service_id})
+        if _has_completed(service, tasks, name, number):
             say(f"Run {number} of {name} completed")
             return
-        for task in client.tasks({"service": service_id}):
+        for task in tasks:
             reason = task["Status"].get("Err", "")
             if task["Status"]["State"] == "pending" and reason and reason not in shown_reasons:
                 shown_reasons.add(reason)
                 say(f"Waiting: {reason}")
 
 
-def _has_completed(service: Service, name: str, number: int) -> bool:
+def _has_completed(service: Service, tasks: list[Task], name: str, number: int) -> bool:
     """Whether the run with this number has completed; false while it runs, or is yet to start.
 
     Raises:
@@ -73,7 +73,8 @@ def _has_completed(service: Service, name: str, number: int) -> bool:
         return True
     if ours["Outcome"] == "running":
         return False
-    has_exited = NON_ZERO_EXIT in ours["Reason"] or EXITED_WITH.is_in(ours["Reason"])
+    of_run = (task for task in tasks if task.get("JobIteration", {}).get("Index") == number)
+    has_exited = any(task["Status"].get("Reason") in {"exited", "hook-failed"} for task in of_run)
     logs = f"; see 'stack logs {name}'" if has_exited else ""
     raise StackError(f"run {number} of {name} {outcome(ours)}{logs}")
 

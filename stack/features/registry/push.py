@@ -22,7 +22,6 @@ from stack.deploy.images.image_digests import Distribution
 from stack.engine.client import EngineClient
 from stack.engine.local_engine import LocalEngine
 from stack.engine.payloads import Json
-from stack.engine_api.phrases import PUSHED
 from stack.engine_api.wording import format_size
 from stack.errors import EngineError, EngineUnreachable, Unavailable, UsageError
 from stack.features.registry.held_blobs import HeldBlobs
@@ -176,7 +175,7 @@ def push_images(
             outcome = f"{format_size(sender.sent_bytes - before)} sent"
             if digest != digest_of(manifest):
                 outcome += "; the running image has the same files and settings, and stays"
-            notify(f"{image}{PUSHED}{outcome}")
+            notify(f"{image}: pushed, {outcome}")
             pushed[image] = Distribution(digest, tuple(found.get("Platforms") or ()))
     return pushed
 

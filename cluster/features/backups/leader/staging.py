@@ -6,7 +6,7 @@
 from msgspec.structs import replace
 
 from cluster.dispatcher.node_requests import NodeRequests
-from cluster.errors import FailedPrecondition
+from cluster.errors import DamagedBackup, FailedPrecondition
 from cluster.features.backups import steps
 from cluster.features.backups.leader.repositories import Repositories
 from cluster.features.backups.rules.groups import restoring_service
@@ -24,7 +24,6 @@ from cluster.model.nodes.node import Node
 from cluster.model.volumes.offsite import SNAPSHOT_ID_CHARACTERS
 from cluster.model.volumes.volume import VolumeBackup
 from cluster.store.transaction import ClusterStore
-from stack.engine_api.phrases import IS_DAMAGED
 
 
 class Staging:
@@ -55,9 +54,7 @@ class Staging:
             backup = await self._as_it_is(source, report)
         try:
             await self._stage(part, source, backup, reader, into)
-        except FailedPrecondition as error:
-            if not IS_DAMAGED.is_in(error.text):
-                raise
+        except DamagedBackup:
             backup = await self._repaired(source)
             clean = Clean(volume=into.volume, transfer_id=into.transfer_id)
             await self._requests.carry_out(part.node, clean, timeout_s=silence_limit_s(0))

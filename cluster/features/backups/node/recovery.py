@@ -16,14 +16,13 @@ from msgspec.structs import replace
 from cluster.engine import aside_volumes
 from cluster.engine.engine import Engine
 from cluster.engine.volume_directory import data_directory
-from cluster.errors import RUN_AGAIN, FailedPrecondition, NotFound
+from cluster.errors import RUN_AGAIN, DamagedBackup, FailedPrecondition, NotFound
 from cluster.features.backups.node.directories import BackupDirectories
 from cluster.features.backups.node.dumps import stage_dump
 from cluster.features.backups.node.stored_backup import StoredBackup
 from cluster.features.backups.steps import RestoreBackup
 from cluster.features.volumes.node.files import in_thread
 from cluster.model.stack import stack_of
-from stack.engine_api.phrases import IS_DAMAGED
 from stack.engine_api.well_known import TASK_ID_LABEL
 from stack.engine_api.wording import name_some
 
@@ -35,7 +34,8 @@ async def take_backup(directories: BackupDirectories, step: RestoreBackup, stage
 
     Raises:
         NotFound: the backup is gone.
-        FailedPrecondition: it is damaged, or does not fit; or this node lacks a path of the step.
+        DamagedBackup: a file differs from its checksum.
+        FailedPrecondition: it does not fit, or this node lacks a path of the step.
     """
     for path in step.paths:
         if not await in_thread(os.path.exists, path):
@@ -49,8 +49,8 @@ async def take_backup(directories: BackupDirectories, step: RestoreBackup, stage
     if names:
         await directories.mark_shared_damage(step.volume)
         damaged = name_some((repr(name[:_SHOWN_NAME_CHARACTERS]) for name in names), 1)
-        raise FailedPrecondition(
-            f"the backup of volume {step.volume} {IS_DAMAGED} ({damaged}), and nothing was changed",
+        raise DamagedBackup(
+            f"the backup of volume {step.volume} is damaged ({damaged}), and nothing was changed",
             f"{RUN_AGAIN}, which names other backups",
         )
     if backup.is_dump:

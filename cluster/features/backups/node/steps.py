@@ -19,7 +19,14 @@ from msgspec.structs import replace
 from cluster.engine.directory_trees import remove_tree, write_out
 from cluster.engine.engine import Engine
 from cluster.engine.volume_directory import mark_of
-from cluster.errors import DiskFull, FailedPrecondition, NotFound, PermissionDenied, Unavailable
+from cluster.errors import (
+    DamagedBackup,
+    DiskFull,
+    FailedPrecondition,
+    NotFound,
+    PermissionDenied,
+    Unavailable,
+)
 from cluster.executor.volumes.volume_contents import content_now
 from cluster.features.backups import restore_steps, steps
 from cluster.features.backups.node import block_transfer, page_transfer, pages
@@ -64,7 +71,6 @@ from cluster.features.volumes.node.programs import Send, check_rsync, push, take
 from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.model.volumes.volume import DUMP_FILE, FrozenVolume, VolumeBackup
 from cluster.runtime.task_group import run_beside, unavailable_after
-from stack.engine_api.phrases import IS_DAMAGED
 from stack.engine_api.well_known import TASK_ID_LABEL
 from stack.engine_api.wording import format_size
 
@@ -347,7 +353,7 @@ class BackupSteps:
         async with self.directories.held(step.volume, step.transfer_id) as (kept, stored):
             if kept.is_damaged or await in_thread(stored.shares_damage):
                 await self.directories.write(replace(kept, is_damaged=True))
-                raise FailedPrecondition(f"the backup of volume {step.volume} is damaged")
+                raise DamagedBackup(f"the backup of volume {step.volume} is damaged")
             await self.directories.write(step.record)
 
     async def _measure(self, step: steps.MeasureBackups) -> int:
@@ -401,8 +407,8 @@ class BackupSteps:
         staged = await self._volumes.staged(step)
         if await in_thread(_digest_of, staged, step.record) != step.record.digest:
             name = step.record.volume
-            raise FailedPrecondition(
-                f"the backup of volume {name} {IS_DAMAGED}, and nothing was changed: choose another"
+            raise DamagedBackup(
+                f"the backup of volume {name} is damaged, and nothing was changed: choose another"
                 f" one in `stack backup ls {name}`"
             )
         if step.record.is_dump:

@@ -19,7 +19,6 @@ from cluster.model.tasks.task import Task
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.orchestrator.restart_policy import STABLE_NS
-from stack.engine_api.docker_phrases import UNHEALTHY
 from stack.engine_api.well_known import (
     DETACHED,
     RUN_LABEL,
@@ -74,7 +73,7 @@ def full_record(inspected: Json, task: Task | None) -> LogRecord:
     reason = container.cause
     has_failed = bool(container.exit_code)
     if task is not None and not record.step:
-        if UNHEALTHY in task.status.error:
+        if task.status.reason in {"unhealthy", "stopped-unhealthy"}:
             reason = "its health check failed"
             has_failed = True
         elif not reason and _was_stopped(task):

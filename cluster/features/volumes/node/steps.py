@@ -8,6 +8,7 @@ so nothing is left of a transfer whose leader is gone. Other features register s
 
 import asyncio
 import contextlib
+import errno
 import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -18,7 +19,7 @@ import msgspec
 from cluster.engine import volume_directory
 from cluster.engine.engine import Engine
 from cluster.engine.volume_directory import data_directory
-from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
+from cluster.errors import ClusterError, DamagedBackup, FailedPrecondition, NotFound, Unavailable
 from cluster.executor.room_maker import RoomMaker
 from cluster.features.volumes import steps
 from cluster.features.volumes.node.container_pauses import ContainerPauses
@@ -135,7 +136,8 @@ class VolumeSteps:
             async with self.running.including(step):
                 result = await self._actions[type(step)].handler(step, received, send)
         except OSError as error:
-            raise Unavailable(error.strerror or str(error) or repr(error)) from error
+            kind = DamagedBackup if error.errno == errno.EBADMSG else Unavailable
+            raise kind(error.strerror or str(error) or repr(error)) from error
         except OverflowError as error:  # containers choose the times of files
             raise FailedPrecondition(f"a file has a time that cannot be kept: {error}") from error
         if isinstance(step, steps.TransferStep | steps.GroupStep):

@@ -228,7 +228,7 @@ def test_a_rejected_bind_mount_counts_only_if_a_task_has_had_it(
 ) -> None:
     template, before = ({"ContainerSpec": {"Mounts": [one]}} for one in (mount, earlier))
     service = {"ID": "s", "Spec": {"Name": "shop_db", "Mode": {}, "TaskTemplate": template}}
-    rejected = {"State": "rejected", "Err": "invalid mount: bind source path does not exist: /home"}
+    rejected = {"State": "rejected", "Reason": "no-bind-source"}
     tasks = [
         {"ServiceID": "s", "Spec": template, "Status": rejected},
         {"ServiceID": "s", "Spec": before, "Status": {"State": state}},

@@ -38,7 +38,7 @@ def test_an_outage_is_one_problem_from_its_start_to_its_end() -> None:
     tasks = (
         make_task("w", WEB, state=TaskState.STARTING),
         make_task("w", WEB, state=TaskState.STARTING, restarts=1),
-        make_task("w", WEB, state=TaskState.PENDING, error="no suitable node"),
+        make_task("w", WEB, state=TaskState.PENDING, error="no suitable node", reason="no-node"),
         make_task("w", WEB, state=TaskState.COMPLETE),
         replace(SERVING, status=replace(SERVING.status, is_unhealthy=True)),
     )
