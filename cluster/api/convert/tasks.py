@@ -126,7 +126,7 @@ def _status(status: TaskStatus) -> dict[str, Any]:
     shown: dict[str, Any] = {"Timestamp": rfc3339(status.timestamp), "State": status.state.spelled}
     warnings = [*status.warnings, *map(str, status.unsafe_databases)]
     shown |= kept(Message=status.message, Err=status.error, Warnings=warnings)
-    if status.error:
+    if status.reason:
         shown |= explanation_json(status)
     shown |= kept(OpenPorts=list(status.open_ports), ClosedPorts=list(status.closed_ports))
     shown |= kept(PortWait=status.port_wait_ns, KilledAfter=status.killed_after_ns)
