@@ -169,3 +169,15 @@ def test_the_name_leads_to_the_replica_and_any_remembered_address_stays_with_the
         assert remembered <= set(names.named_addresses)
         shop.release(f"web:{number}")
     assert not shop.was_down
+
+
+def test_an_order_that_an_earlier_release_filled_in_goes_without_a_restart():
+    shop = Shop(deploy={"update_config": {"delay": "1s"}})
+    before = shop.running(shop.web.id)
+    filled_in = replace(shop.web.spec.update_config, order="stop-first")
+    shop.change_service(shop.web.id, update_config=filled_in)
+    assert shop.release("web:1") == []
+    assert (shop.running(shop.web.id), shop.web.spec.update_config.order) == (before, "")
+    shop.web_file["deploy"]["update_config"]["order"] = "stop-first"
+    shop.release("web:1")
+    assert (shop.running(shop.web.id), shop.web.spec.update_config) == (before, filled_in)

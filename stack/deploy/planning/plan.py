@@ -437,7 +437,8 @@ def _fill_in_defaults(spec: Json) -> None:
     for name in ("UpdateConfig", "RollbackConfig"):
         if spec.get(name):
             spec[name]["FailureAction"] = spec[name].get("FailureAction") or "pause"
-            spec[name]["Order"] = spec[name].get("Order") or "stop-first"
+            if not routes_of(spec.get("Labels") or {}):  # with a domain, the leader chooses
+                spec[name]["Order"] = spec[name].get("Order") or "stop-first"
             spec[name]["Delay"] = spec[name].get("Delay") or 0
     if policy := (spec.get("TaskTemplate") or {}).get("RestartPolicy"):
         policy["Condition"] = policy.get("Condition") or "any"
