@@ -44,8 +44,8 @@ _TOPICS: Final[Mapping[str, str]] = {
 def with_former_subjects(found: Iterable[Finding], reported: Container[str]) -> Iterator[Finding]:
     """Yield the findings, each with its former subject if that is among the `reported` ones."""
     for problem in found:
-        topic = re.sub(r" [\d.]+ ", " ", headline(problem.text))[:MAX_KEY_CHARS]
+        topic = re.sub(r" [\d.]+ ", " ", headline(problem.text))
         if problem.code in _TOPICS:
             topic = _TOPICS[problem.code].format(problem.subject.split("/", 3)[-1])
-        former = f"{problem.node_id}/{problem.check}/{topic}"
+        former = f"{problem.node_id}/{problem.check}/{topic[:MAX_KEY_CHARS]}"
         yield replace(problem, subject=former) if former in reported else problem

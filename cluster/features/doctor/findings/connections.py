@@ -106,6 +106,7 @@ def _of_pairs(
         reach = _reach(own, other.network_index)
         back = _reach(others, node.network_index)
         name = other.shown_name
+        key = f"{other.id} {port}"
         family = family_of(node.status.addr)
         other_family = family_of(other.status.addr)
         is_silent = not (reach.has_small or back.has_small)
@@ -114,6 +115,7 @@ def _of_pairs(
             text = f"uses {family} and {name} {other_family}: their tasks cannot communicate"
             remedy = f"{ONE_FAMILY}: start stackd on one of them with another --advertise-addr"
             found = finding("error", "data_port.families", node, text, remedy)
+            key = other.id  # plain and encrypted networks share this problem
         elif (is_silent or loses_large) and _shared_s(first, second) < _LEAST_SHARED_S:
             slower = max(first, second, key=lambda one: one.took_s - one.delays.after_s)
             text = "is slow, so its connections to some nodes were not tested"
@@ -135,7 +137,7 @@ def _of_pairs(
             found = finding("warning", "mtu.unequal", node, text, remedy)
         else:
             continue
-        yield found.about(nodes=[name], key=f"{other.id} {port}")
+        yield found.about(nodes=[name], key=key)
 
 
 def _shared_s(*pair: _Tested) -> float:

@@ -1,6 +1,6 @@
 """The doctor's findings and the counters of a network, in the API's form."""
 
-from cluster.model.messages.diagnosis import Finding
+from cluster.model.messages.diagnosis import Finding, finding
 from tests.compat.memory_node import MANAGER_ID, WORKER_ID, MemoryNode
 from tests.unit.cluster.api.api_client import Client
 
@@ -16,6 +16,17 @@ async def test_findings_with_one_cause_are_joined_only_on_request(manager, local
     assert [one["NodeID"] for one in found] == ["h1", "h2"]
     _, joined = await manager("POST", "/stackyard/diagnosis?joined=1")
     assert [(one["Node"], one["Text"]) for one in joined] == [("h1, h2", "is old")]
+
+
+async def test_a_finding_has_its_code_and_its_objects(manager, local_node) -> None:
+    async def diagnose(on_leader):
+        problem = finding("error", "volumes.missing", None, "it is missing", "load it")
+        return [problem.about(stack="shop", volumes=["uploads"])]
+
+    local_node.diagnose = diagnose
+    _, [found] = await manager("POST", "/stackyard/diagnosis")
+    assert (found["Check"], found["Code"], found["Stack"]) == ("volumes", "volumes.missing", "shop")
+    assert (found["Volumes"], found["Services"], found["Domains"]) == (["uploads"], [], [])
 
 
 async def test_counters_are_listed_by_node_and_missing_nodes_are_named(manager: Client) -> None:
