@@ -17,8 +17,10 @@
     ├── Unimplemented        this version does not support the request       (HTTP 501)
     ├── OutOfSequence        the object has changed: read it again           (HTTP 500)
     └── Unavailable          retry, here or on another manager               (HTTP 503)
+        ├── CutOff           an election has interrupted the request
         ├── NotManager       this node is not a manager
         └── NotLeader        this manager is not the leader
+            └── NoLeader     nor is any other, for longer than an election takes
     FatalStorageError        the disk failed: the process must stop
     └── DamagedState         a manager's files lack what it may have acknowledged
 
@@ -215,6 +217,15 @@ class OutOfSequence(ClusterError):
 class Unavailable(ClusterError):
     """The request may succeed later, or on another manager."""
 
+    is_cut_off = False
+    """A change of the leader is the cause, so a client may repeat the request at once."""
+
+
+class CutOff(Unavailable):
+    """The leader has failed or changed during a request, which may still take effect."""
+
+    is_cut_off = True
+
 
 class NotManager(Unavailable):
     """This node is not a manager."""
@@ -223,9 +234,16 @@ class NotManager(Unavailable):
 class NotLeader(Unavailable):
     """This manager is not the leader, or has lost leadership during the request."""
 
+    is_cut_off = True
     way_out = ""
     """What to do if the majority is lost. It names a login and volumes of all stacks, so it is no
     part of the message, and only callers without a token get it."""
+
+
+class NoLeader(NotLeader):
+    """There has been no leader for longer than an election takes."""
+
+    is_cut_off = False
 
 
 class FatalStorageError(Exception):

@@ -11,6 +11,7 @@
     │   ├── Conflict               the name is in use                    (409)
     │   ├── OutOfSequence          the object changed since it was read  (500, "out of sequence")
     │   └── Unavailable            not a manager, or there is no leader  (503)
+    │       └── CutOff             an election has interrupted the request
     ├── Unaccepted             1   the change takes something away, or opens it, without consent
     ├── EngineUnreachable      1   no response from the Engine API
     └── NotConverged           1   the cluster does not run the stack as requested
@@ -85,6 +86,10 @@ class OutOfSequence(EngineError):
 
 class Unavailable(EngineError):
     """The node is not a manager, or the managers have no leader."""
+
+
+class CutOff(Unavailable):
+    """The leader has changed during the request, which may have taken effect."""
 
 
 class Unaccepted(StackError):

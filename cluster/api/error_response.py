@@ -48,6 +48,8 @@ def error_response(error: errors.ClusterError) -> web.Response:
     if isinstance(error, errors.Unaccepted):
         losses = [loss.as_json() for loss in error.losses]
         return json_response({"message": str(error), "Losses": losses}, status=status)
+    if isinstance(error, errors.Unavailable) and error.is_cut_off:
+        return json_response({"message": str(error), "IsCutOff": True}, status=status)
     return message_response(status, str(error))
 
 

@@ -31,7 +31,7 @@ from cluster.api.callers.authentication import (
 from cluster.api.local_node import LocalNode
 from cluster.api.request import ApiRequest
 from cluster.ca.identity import NodeIdentity
-from cluster.errors import NotLeader, Unavailable
+from cluster.errors import CutOff, NotLeader, Unavailable
 from cluster.rpc import methods
 from cluster.rpc.messages import ForwardPart, ForwardRequest
 from cluster.rpc.server import RpcServer
@@ -62,7 +62,7 @@ async def query_leader(node: LocalNode, request: ApiRequest, caller: Caller) -> 
 
     Raises:
         NotLeader: there is no leader; the request was not carried out.
-        Unavailable: the leader failed; the request may have been carried out.
+        CutOff: the leader failed; the request may have been carried out.
     """
     status = 0
     body = bytearray()
@@ -71,7 +71,7 @@ async def query_leader(node: LocalNode, request: ApiRequest, caller: Caller) -> 
             status = status or part.status
             body += part.body
     if not status:
-        raise Unavailable("the leader stopped responding: check before you retry")
+        raise CutOff("the leader stopped responding: check before you retry")
     return status, msgspec.json.decode(bytes(body))
 
 
@@ -103,17 +103,21 @@ async def forward_to_leader(
 
     Raises:
         NotLeader: there is no leader; the request was not carried out.
-        Unavailable: the leader failed; the request may have been carried out.
+        CutOff: the leader failed; the request may have been carried out.
     """
     async with aclosing(node.manager().forward(await _forwarded(request, caller))) as parts:
         if (head := await anext(parts, None)) is None:
-            raise Unavailable("the leader stopped responding: check before you retry")
+            raise CutOff("the leader stopped responding: check before you retry")
         response = web.StreamResponse(status=head.status, reason=head.reason or None)
         response.headers.update(dict(head.headers))
         await request.start(response)
-        async for part in parts:
-            await response.write(part.body)
-        await response.write_eof()
+        try:
+            async for part in parts:
+                await response.write(part.body)
+        except Unavailable:  # after the head, an error response would pass for the body
+            request.abort()
+        else:
+            await response.write_eof()
     return response
 
 

@@ -19,7 +19,7 @@ from collections.abc import (
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol
 
-from cluster.errors import NotLeader, NotManager, Unavailable
+from cluster.errors import NoLeader, NotLeader, NotManager, Unavailable
 from cluster.metrics.page import MetricsPage
 from cluster.model.audit import CLUSTER_ITSELF, AuditedChange, Author
 from cluster.model.cluster import ClusterSpec
@@ -105,7 +105,7 @@ class LeaderRequired(NotLeader):
         super().__init__(why)
 
 
-class CertificateExpired(NotLeader):
+class CertificateExpired(NoLeader):
     """This manager has no leader, because its own certificate or those of others have expired."""
 
 

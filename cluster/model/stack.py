@@ -48,6 +48,8 @@ class Lease(ObjectStruct, frozen=True, kw_only=True, gc=False):
     until: Timestamp
     since: Timestamp = Timestamp(0)  # 0 in what earlier versions stored
     broken_by: str = ""  # the user who broke it; "" if it was not broken
+    last_request_id: str = ""  # of the holder's last deployment or rollback, which it may repeat
+    last_response: str = ""  # to that request, as JSON
 
 
 class Rollout(ObjectStruct, frozen=True, kw_only=True, gc=False):

@@ -54,6 +54,8 @@ PASSED_OVER: Final = frozenset(
         "Checks.is_backend",
         "TaskStatus.busy_ports",
         "Service.redirect_loops",  # the next leader asks again
+        "Lease.last_request_id",  # these two matter only for the seconds of an election
+        "Lease.last_response",
         "StackRevision.inputs",  # the stack's next deployment sends them again
         "TaskStatus.killed_after_ns",  # only a warning depends on it
         "TaskStatus.reason",  # without these four, the task shows the text of its error

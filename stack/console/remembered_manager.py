@@ -42,17 +42,17 @@ class FollowingClient(EngineClient):
         is_remembered = endpoint.is_personal or not endpoint.managers
         self._known = known_managers(os.environ) if is_remembered else NO_MANAGERS
 
-    def request(self, method: str, path: str, *arguments: Any, **options: Any) -> Any:
+    def _attempt(self, method: str, path: str, *arguments: Any, **options: Any) -> Any:
         """Send a request; only a GET is repeated if the connection is lost."""
         self._version()
         try:
-            response = super().request(method, path, *arguments, **options)
+            response = super()._attempt(method, path, *arguments, **options)
         except (EngineUnreachable, Unavailable) as error:
             self._prefix = ""  # so that `_version` chooses a manager again
             if method != "GET" or isinstance(error, Unavailable):
                 raise
             self._version()
-            return super().request(method, path, *arguments, **options)
+            return super()._attempt(method, path, *arguments, **options)
         if method != "GET" and path.startswith("/nodes/"):  # such as a promotion
             with suppress(StackError):
                 self._learn_managers()
@@ -113,11 +113,11 @@ class FollowingClient(EngineClient):
         url = self.endpoint.url
         known = self._known.by_id
         try:
-            nodes = super().request("GET", "/nodes", {"filters": {"role": ["manager"]}})
+            nodes = super()._attempt("GET", "/nodes", {"filters": {"role": ["manager"]}})
             ids = {node["ID"] for node in nodes}
         except Unavailable:
             nodes = []
-            swarm = super().request("GET", "/info")["Swarm"]
+            swarm = super()._attempt("GET", "/info")["Swarm"]
             ids = {swarm["NodeID"]} if swarm.get("ControlAvailable") else set()
         if known and ids and ids.isdisjoint(known):
             raise EngineUnreachable(f"{url} manages another cluster now, or a restored one")
@@ -129,7 +129,7 @@ class FollowingClient(EngineClient):
     def _learn_token_hosts(self) -> None:
         """Remember where the managers accept the personal token."""
         urls = {}
-        for node in super().request("GET", "/nodes", {"filters": {"role": ["manager"]}}):
+        for node in super()._attempt("GET", "/nodes", {"filters": {"role": ["manager"]}}):
             with suppress(
                 UsageError
             ):  # an invalid label must not stop the command that corrects it

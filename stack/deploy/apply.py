@@ -1,6 +1,7 @@
 """Applies the plan of a deployment: the managers get all steps in one request."""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
 
 import msgspec
 
@@ -161,7 +162,9 @@ def _update_file(client: EngineClient, step: Step) -> None:
     assert step.kind in {"secret", "config"}
     try:
         version = step.current["Version"]["Index"]
-        client.update_file(step.kind, step.object_id, version, step.request)
+        client.repeated(
+            partial(client.update_file, step.kind, step.object_id, version, step.request)
+        )
     except OutOfSequence:
         version = client.file(step.kind, step.object_id)["Version"]["Index"]
         client.update_file(step.kind, step.object_id, version, step.request)
@@ -173,7 +176,8 @@ def _send_login(client: EngineClient, step: Step, login: str) -> None:
         return
     try:
         version = step.current["Version"]["Index"]
-        client.update_service(step.object_id, version, step.current["Spec"], login)
+        spec = step.current["Spec"]
+        client.repeated(partial(client.update_service, step.object_id, version, spec, login))
     except OutOfSequence:
         current = client.service(step.object_id)
         client.update_service(step.object_id, current["Version"]["Index"], current["Spec"], login)

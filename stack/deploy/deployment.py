@@ -448,8 +448,6 @@ class Deployment:
         An outgoing service keeps its published port until its successor runs. Any other service
         whose port or storage is needed is removed in the same step.
         """
-        has_more_to_do = self._waiting is not None or (found.removals and not self._managers_prune)
-        ends_lease = not has_more_to_do
         is_pruned_after_success = self._waiting is not None or self._managers_prune
         outgoing: frozenset[str] = frozenset()
         if is_pruned_after_success:
@@ -459,7 +457,6 @@ class Deployment:
         about = {
             "Lease": lease.token,
             "Author": author(),
-            "EndLease": ends_lease,
             "Atomic": self._watch_request(removed_later),
             "Remove": sorted(removed_now),
             **named_services(self._wanted, prune=self._prunes),
@@ -473,10 +470,7 @@ class Deployment:
             inputs = inputs_after(self._wanted, found.observed, steps, former)
             about["Inputs"] = msgspec.to_builtins(inputs)
         logins = self._logins()
-        applied = apply(self._client, name, found.steps, self._notify, logins, about)
-        if ends_lease:
-            lease.is_held = False  # the server has released it with the deployment
-        return applied
+        return apply(self._client, name, found.steps, self._notify, logins, about)
 
     def _watch_request(self, removals: Sequence[Step]) -> Json | None:
         """Return what the managers need to watch the deployment, None if they do not."""

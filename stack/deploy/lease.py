@@ -41,8 +41,7 @@ class StackLease:
         self._holder = holder
         self._poller = poller
         self._renewed = 0.0
-        self.is_held = False  # false also once the server has released it with a deployment
-        self.token = ""  # proves the lease to the server
+        self.token = os.urandom(16).hex()  # chosen here, as the response may be lost
         self.was_waited_for = False  # another client held the lease first
 
     @classmethod
@@ -64,10 +63,12 @@ class StackLease:
             Conflict: another client still holds it after `wait_s` seconds.
         """
         lease = cls(client, stack, holder, poller)
+        client.is_patient = True
         started = poller.now()
         while True:
             try:
-                granted = client.lease_stack(stack, holder, LEASE_S)
+                client.lease_stack(stack, holder, LEASE_S, lease.token)
+                break
             except Conflict:
                 if poller.now() - started >= wait_s:
                     raise
@@ -75,15 +76,7 @@ class StackLease:
                     report(f"Waiting up to {wait_s:g} s for another deployment of {stack} to end")
                 lease.was_waited_for = True
                 poller.sleep(_POLL_S)
-            except EngineUnreachable, Unavailable:  # a long wait may outlast a leader
-                if not lease.was_waited_for or poller.now() - started >= wait_s:
-                    raise
-                poller.sleep(_POLL_S)
-            else:
-                lease.token = granted["Token"]
-                lease.is_held = True
-                client.use_lease(lease.token)
-                break
+        client.use_lease(lease.token)
         lease._renewed = poller.now()
         return lease
 
@@ -110,8 +103,8 @@ class StackLease:
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         self._client.use_lease("")
-        if not self.is_held:
-            return
+        if kind is KeyboardInterrupt:
+            self._client.is_patient = False
         try:
             self._client.release_stack(self._stack, self.token)
         except Conflict:

@@ -9,6 +9,7 @@ The lease of a stack is its deployment lock, which expires unless its holder ren
 
 import base64
 import json
+import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, Final
@@ -41,6 +42,8 @@ _INSTEAD_OF_SWARM: Final = (
 
 class EngineClient(Connection):
     """One method per API call. Arguments accept a name or an ID."""
+
+    _can_repeat = False  # the leader recognizes a repeated deployment, as its lease has said
 
     def use_lease(self, token: str) -> None:
         """Attach the lease header to every request; "" removes it."""
@@ -179,7 +182,9 @@ class EngineClient(Connection):
     def push_blob(self, digest: str, offset: int, size: int, data: bytes, push: str) -> Json:
         """Send a part of a blob; `push` is the push's ID. Returns the same as `pushed_blob`."""
         query = {"offset": offset, "size": size, "push": push}
-        return self.request("POST", f"/stackyard/images/blobs/{digest}", query, data)
+        return self.request(
+            "POST", f"/stackyard/images/blobs/{digest}", query, data, is_repeatable=True
+        )
 
     def push_image(self, name: str, digest: str, stack: str = "", inputs: str = "") -> Json:
         """Name an image whose blobs were sent, and have the managers copy it.
@@ -192,7 +197,7 @@ class EngineClient(Connection):
         """
         request = {"Name": name, "Digest": digest}
         query = {"stack": stack or None, "inputs": inputs or None}
-        return self.request("POST", "/stackyard/images/push", query, request)
+        return self.request("POST", "/stackyard/images/push", query, request, is_repeatable=True)
 
     def node_images(self) -> list[Json]:
         """Return the number of images on each node, and of those that a prune would remove."""
@@ -294,7 +299,7 @@ class EngineClient(Connection):
             OutOfSequence: a service has changed.
             Conflict: another client is deploying the stack, or a name is in use.
         """
-        return self._of_stack("POST", stack, "/deploy", body=request)
+        return self._change_once(stack, "/deploy", request)
 
     def try_stack(self, stack: str, request: Json, *, checks_images: bool = False) -> Json | None:
         """Return what `deploy_stack` would refuse and warn of; None with read-only access.
@@ -337,24 +342,26 @@ class EngineClient(Connection):
 
     def remove_preview(self, stack: str) -> None:
         """Have the cluster begin to remove a preview with all its data."""
-        self._of_stack("DELETE", stack, "/preview")
+        self._of_stack("DELETE", stack, "/preview", is_repeatable=False)
 
     def roll_back_stack(self, stack: str, request: Json) -> Json:
         """Roll back a stack to a revision; returns and raises the same as `deploy_stack`."""
-        return self._of_stack("POST", stack, "/rollback", body=request)
+        return self._change_once(stack, "/rollback", request)
 
     def remove_from_stack(self, stack: str, ids: Json, *, prune: bool) -> None:
         """Remove these objects of a stack, all or none; `prune` audits that as a prune."""
         self._of_stack("POST", stack, "/remove", {"prune": "true" if prune else None}, ids)
 
-    def lease_stack(self, stack: str, holder: str, seconds: int, token: str = "") -> Json:
-        """Acquire the lease of a stack, or renew it with its `token`; returns the lease.
+    def lease_stack(self, stack: str, holder: str, seconds: int, token: str) -> Json:
+        """Acquire or renew the lease of a stack, under a random `token`; returns the lease.
 
         Raises:
             Conflict: another client has the lease.
         """
         request = {"Holder": holder, "Seconds": seconds, "Token": token}
-        return self._of_stack("POST", stack, "/lease", body=request)
+        granted = self._of_stack("POST", stack, "/lease", body=request)
+        self._can_repeat = "CanRepeat" in granted
+        return granted
 
     def release_stack(self, stack: str, token: str) -> None:
         """Release the lease of a stack."""
@@ -362,14 +369,28 @@ class EngineClient(Connection):
 
     def break_lease(self, stack: str) -> None:
         """Release the lease of a stack even if another client has it."""
-        self._of_stack("DELETE", stack, "/lease", {"force": "true"})
+        self._of_stack("DELETE", stack, "/lease", {"force": "true"}, is_repeatable=False)
+
+    def _change_once(self, stack: str, rest: str, request: Json) -> Json:
+        """Send a change that must not take effect twice; under a lease the managers see to that."""
+        can_repeat = self._can_repeat and bool(request.get("Lease"))
+        query = {"request": os.urandom(16).hex()} if can_repeat else None
+        return self._of_stack("POST", stack, rest, query, request, is_repeatable=can_repeat)
 
     def _of_stack(
-        self, method: str, stack: str, rest: str = "", query: Json | None = None, body: Any = None
+        self,
+        method: str,
+        stack: str,
+        rest: str = "",
+        query: Json | None = None,
+        body: Any = None,
+        *,
+        is_repeatable: bool = True,
     ) -> Any:
         """Send a request to a route of a stack; a server without such routes raises `NotStackd`."""
+        path = f"/stacks/{quote(stack, safe='')}{rest}"
         try:
-            return self.request(method, f"/stacks/{quote(stack, safe='')}{rest}", query, body)
+            return self.request(method, path, query, body, is_repeatable=is_repeatable)
         except NotFound as error:
             if PAGE_NOT_FOUND not in str(error):
                 raise

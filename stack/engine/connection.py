@@ -4,6 +4,8 @@ It negotiates the API version, refuses a server that is too old, and raises the 
 `stack.errors` for error responses. The docker SDK is not used because importing it takes a third
 of a second.
 
+Reads, and writes that say so, are repeated when an election cuts them off (`Connection.repeated`).
+
 This module matches text of Docker Swarm.
 """
 
@@ -11,9 +13,11 @@ import copy
 import json
 import os
 import re
+import sys
 import time
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import datetime
+from functools import partial
 from http import HTTPStatus
 from socket import socket
 from threading import RLock
@@ -34,6 +38,7 @@ from stack.engine_api.losses import NO_CONSENT, loss_from
 from stack.engine_api.releases import BY_WAY_OF_OLDEST, RELEASE_HEADER, is_too_old, too_old
 from stack.errors import (
     Conflict,
+    CutOff,
     EngineError,
     EngineUnreachable,
     NotFound,
@@ -48,6 +53,11 @@ if TYPE_CHECKING:
     from stack.engine.raw_stream import RawStream
 
 NEWEST_API = (1, 50)
+
+OUTAGE_S = TIMEOUT_S
+"""A manager that restarts is back within this time. A request that has timed out has used it up."""
+
+_REPEAT_AFTER_S = 0.25  # a fraction of an election
 
 _MAX_ERROR_TEXT = 300  # characters of a response that is not an API error
 _ERRORS: Mapping[int, type[EngineError]] = {
@@ -89,6 +99,9 @@ class Connection:
         self.consent = NO_CONSENT  # goes with every change by `request`
         self.timeout_s = TIMEOUT_S  # for the response to a `request`
         self.is_pinned = False  # the command is about this node: no other manager may stand in
+        self.is_patient = False  # also waits for a manager that restarts; see `repeated`
+        self._outage_ends_s = 0.0  # when to give up on the present outage; 0 if there is none
+        self._has_served = False  # a request of this command has reached a working manager
 
     @classmethod
     def at(cls, host: str | None, token: str = "", context: str = "") -> Self:
@@ -142,6 +155,7 @@ class Connection:
         headers: Mapping[str, str] | None = None,
         *,
         newest: bool = False,
+        is_repeatable: bool = False,
     ) -> Any:
         """Send a request.
 
@@ -152,6 +166,7 @@ class Connection:
             body: bytes, or a value that is encoded as JSON.
             headers: additional headers.
             newest: use the server's newest API version, even if it is unknown here.
+            is_repeatable: a second such request does no harm, as with any GET.
 
         Returns:
             The decoded JSON of the response, its bytes if it is binary, or None if it has no body.
@@ -160,6 +175,59 @@ class Connection:
             EngineError: the server returned an error; see `stack.errors` for the subclasses.
             EngineUnreachable: there was no response.
         """
+        attempt = partial(self._attempt, method, path, query, body, headers, newest=newest)
+        return self.repeated(attempt) if is_repeatable or method == "GET" else attempt()
+
+    def repeated[T](self, attempt: Callable[[], T]) -> T:
+        """Call `attempt` again while elections cut its requests off, for up to `OUTAGE_S`.
+
+        A client that `is_patient` also outlasts the loss of a manager that has responded before,
+        and the time without a leader that follows. The requests of one outage share the limit.
+        """
+        is_announced = False
+        while True:
+            began_s = time.monotonic()
+            try:
+                result = attempt()
+            except (Unavailable, EngineUnreachable) as error:
+                if not self._may_pass(error):
+                    raise
+                self._outage_ends_s = self._outage_ends_s or began_s + OUTAGE_S
+                if time.monotonic() >= self._outage_ends_s:
+                    raise
+                if not is_announced and not isinstance(error, CutOff):
+                    sys.stderr.write("Waiting for the managers to respond again...\n")
+                    is_announced = True
+                time.sleep(_REPEAT_AFTER_S)
+            except EngineError:
+                self._note_response()
+                raise
+            else:
+                self._note_response()
+                return result
+
+    def _note_response(self) -> None:
+        self._has_served = True
+        self._outage_ends_s = 0.0
+
+    def _may_pass(self, error: Unavailable | EngineUnreachable) -> bool:
+        if isinstance(error, CutOff):
+            return True
+        if isinstance(error, EngineUnreachable):  # else the daemon is stopped, or the wrong one
+            return self.is_patient and self._has_served
+        return self.is_patient and bool(self._outage_ends_s)  # else it has another cause
+
+    def _attempt(
+        self,
+        method: str,
+        path: str,
+        query: Mapping[str, object] | None = None,
+        body: object = None,
+        headers: Mapping[str, str] | None = None,
+        *,
+        newest: bool = False,
+    ) -> Any:
+        """Send a `request` once."""
         path = _target(path, query)
         if method != "GET" and self.consent != NO_CONSENT:
             path += ("&" if "?" in path else "?") + urlencode(self.consent.as_query())
@@ -419,6 +487,8 @@ def _error(status: int, data: bytes) -> EngineError | Unaccepted:
         message = body["message"]
         if "Losses" in body:
             return Unaccepted(tuple(map(loss_from, body["Losses"])))
+        if "IsCutOff" in body:
+            return CutOff(status, message)
     except ValueError, KeyError, TypeError:
         text = " ".join(data.decode(errors="replace").split())  # perhaps a page of a web server
         message = text[:_MAX_ERROR_TEXT] or f"HTTP status {status}"

@@ -3,8 +3,9 @@
 import asyncio
 from collections.abc import Callable, Mapping
 from http import HTTPStatus
-from typing import Any
+from typing import Any, Final
 
+import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
@@ -12,7 +13,8 @@ from cluster.api.context import RequestContext
 from cluster.api.convert import stacks
 from cluster.api.convert.hidden_digests import shown_files_json
 from cluster.api.convert.objects import rfc3339
-from cluster.api.error_response import empty_response, json_response
+from cluster.api.error_response import empty_response, json_response, raw_json_response
+from cluster.api.guarded_store import GuardedStore
 from cluster.api.log_stream import stream_logs
 from cluster.api.payloads.decoding import decode_body
 from cluster.api.payloads.services import decode_login
@@ -22,7 +24,13 @@ from cluster.api.request import ApiRequest
 from cluster.api.routes.networks import is_local_name
 from cluster.api.routing import NOT_AUDITED, Routes, computed
 from cluster.commands.access.preview_tokens import narrowed
-from cluster.commands.deployments.leases import break_lease, release_lease, take_lease
+from cluster.commands.deployments.leases import (
+    break_lease,
+    release_lease,
+    respond_once,
+    stored_response,
+    take_lease,
+)
 from cluster.commands.deployments.rollbacks import (
     find_revision,
     known_revisions,
@@ -37,7 +45,14 @@ from cluster.commands.lookup import find_each, find_network, find_service
 from cluster.commands.node_needs import Lack, NodeNeeds, paths_to_find, record_paths
 from cluster.commands.path_choice import choose_nodes, with_new_paths
 from cluster.commands.stack_revisions import has_services, services_of_stack
-from cluster.errors import AlreadyExists, FailedPrecondition, NotFound, PermissionDenied, Unaccepted
+from cluster.errors import (
+    AlreadyExists,
+    FailedPrecondition,
+    InvalidArgument,
+    NotFound,
+    PermissionDenied,
+    Unaccepted,
+)
 from cluster.model.ids import ServiceId
 from cluster.model.messages.logs import LogSelection
 from cluster.model.messages.node_paths import PathsOrder
@@ -52,6 +67,9 @@ from stack.engine_api.losses import Loss
 from stack.engine_api.well_known import taken_by_local_network
 
 ROUTES = Routes()
+
+_MAX_REQUEST_ID_LENGTH: Final = 64
+"""The ID is stored with the lease."""
 
 
 @ROUTES.add("GET", "/stacks", tokens="stack", dashboard="look")
@@ -156,6 +174,10 @@ async def make_revision(api: RequestContext, request: ApiRequest) -> web.StreamR
     name = request.parameter("name")
     wanted = await request.decoded(decode_deployment, request.version)
     wanted = replace(wanted, author=_author(api, wanted.author))
+    # The checks below would refuse a repeated request for what it has created or removed.
+    response = stored_response(api.node.store().view(), name, wanted.lease, _request_id(request))
+    if response:
+        return raw_json_response(response.encode())
     for secret in wanted.secrets:
         api.check_own("secret", secret.name, secret.labels)
     for config in wanted.configs:
@@ -174,7 +196,7 @@ async def make_revision(api: RequestContext, request: ApiRequest) -> web.StreamR
         choose_nodes(tx, (spec.name for spec in specs), reports)
         return deployed
 
-    return _deployed(await store.update(deploy))
+    return await _update_once(store, request, wanted.lease, deploy)
 
 
 @ROUTES.add("POST", "/stacks/{name}/try", audit=NOT_AUDITED, tokens="stack")
@@ -318,7 +340,7 @@ async def return_to_revision(api: RequestContext, request: ApiRequest) -> web.St
     store = api.store
     name = request.parameter("name")
     wanted = await request.decoded(decode_body, RollbackRequest)
-    return _deployed(await store.update(rollback_work(api, name, wanted)))
+    return await _update_once(store, request, wanted.lease, rollback_work(api, name, wanted))
 
 
 def rollback_work(
@@ -368,7 +390,8 @@ async def reserve_stack(api: RequestContext, request: ApiRequest) -> web.StreamR
     )
     # The client of 0.7.0 reads this.
     abilities = {"CanRemove": True, "CanHandOver": True, "CanKeepWritersApart": True}
-    return json_response({"Token": lease.token, "Until": rfc3339(lease.until), **abilities})
+    granted = {"Token": lease.token, "Until": rfc3339(lease.until), "CanRepeat": True}
+    return json_response(granted | abilities)
 
 
 @ROUTES.add("DELETE", "/stacks/{name}/lease", audit="stack unlock", tokens="stack")
@@ -389,13 +412,32 @@ def _author(api: RequestContext, given: str) -> str:
     return api.caller.name if api.caller.credential is not None else given
 
 
-def _deployed(deployed: Deployed) -> web.Response:
-    return json_response(
-        {
-            "Services": list(deployed.service_ids),
-            "Revision": deployed.revision,
-            "FormerRevision": deployed.former_revision,
-            "IsWatched": deployed.is_watched,
-            "Warnings": list(deployed.warnings),
-        }
-    )
+async def _update_once(
+    store: GuardedStore, request: ApiRequest, lease: str, work: Callable[[Transaction], Deployed]
+) -> web.Response:
+    """Deploy or roll back, unless the client repeats a request that has taken effect."""
+    name = request.parameter("name")
+    request_id = _request_id(request)
+
+    def respond(tx: Transaction) -> str:
+        return respond_once(tx, name, lease, request_id, lambda: _deployed_json(work(tx)))
+
+    return raw_json_response((await store.update(respond)).encode())
+
+
+def _request_id(request: ApiRequest) -> str:
+    request_id = request.query.get("request", "")
+    if len(request_id) > _MAX_REQUEST_ID_LENGTH:
+        raise InvalidArgument(f"request: it may have {_MAX_REQUEST_ID_LENGTH} characters at most")
+    return request_id
+
+
+def _deployed_json(deployed: Deployed) -> str:
+    shown = {
+        "Services": list(deployed.service_ids),
+        "Revision": deployed.revision,
+        "FormerRevision": deployed.former_revision,
+        "IsWatched": deployed.is_watched,
+        "Warnings": list(deployed.warnings),
+    }
+    return msgspec.json.encode(shown).decode()

@@ -100,6 +100,7 @@ from cluster.engine.client import EngineClient
 from cluster.errors import (
     ClusterError,
     InvalidArgument,
+    NoLeader,
     NotLeader,
     PermissionDenied,
     Unauthenticated,
@@ -440,14 +441,14 @@ class RequestHandler:
 
 def _with_way_out(error: NotLeader) -> NotLeader:
     """Return the error with the steps by which this manager would take over, if there are any."""
-    return NotLeader(f"{error} {error.way_out}") if error.way_out else error
+    return NoLeader(f"{error} {error.way_out}") if error.way_out else error
 
 
 def _without_names(error: NotLeader) -> NotLeader:
     """Return what a client may learn of a missing leader before it is authenticated."""
     if isinstance(error, CertificateExpired):
-        return NotLeader(f"{MANAGER_EXPIRED}: an administrator has to {RENEW}")
-    return NotLeader("this manager has no leader")
+        return NoLeader(f"{MANAGER_EXPIRED}: an administrator has to {RENEW}")
+    return NoLeader("this manager has no leader")
 
 
 def _check_client(user_agent: str) -> None:

@@ -3,8 +3,12 @@
 A lease is a lock that expires after a short time, so its holder renews it while the deployment
 lasts. The holder identifies itself by the lease's random token, which is no deploy token. `stack
 unlock` breaks it. `guarded_store` checks each change of the API with `check_leased_changes`.
+
+A holder that gets no response, as during an election, repeats its request under the same ID. The
+lease keeps the response to the last request, so that the request takes effect only once.
 """
 
+from collections.abc import Callable
 from typing import Final
 
 from msgspec.structs import replace
@@ -46,12 +50,11 @@ def take_lease(
     is_renewed = before is not None and before.token == token
     if stack.preview is not None and stack.preview.has_ended and not is_renewed:
         raise being_removed(name)
-    lease = Lease(
-        holder=holder,
-        token=token or new_id(),
-        since=before.since if before is not None and is_renewed else tx.now,
-        until=after(tx.now, seconds * SECOND_NS),
-    )
+    until = after(tx.now, seconds * SECOND_NS)
+    if before is not None and is_renewed:
+        lease = replace(before, holder=holder, until=until)
+    else:
+        lease = Lease(holder=holder, token=token or new_id(), since=tx.now, until=until)
     tx.update(replace(stack, lease=lease))
     return lease
 
@@ -91,6 +94,44 @@ def break_lease(tx: Transaction, name: str, by: str) -> None:
     lease = held_lease(stack, tx.now)
     if stack is not None and lease is not None:
         tx.update(replace(stack, lease=replace(lease, until=tx.now, broken_by=by or "somebody")))
+
+
+def respond_once(
+    tx: Transaction, name: str, token: str, request_id: str, work: Callable[[], str]
+) -> str:
+    """Return the response of `work`, or the stored one if the request has taken effect already.
+
+    Raises:
+        AlreadyExists: the lease has gone to another client, and the stored response with it.
+    """
+    if not request_id:
+        return work()
+    if response := stored_response(tx.state, name, token, request_id):
+        return response
+    check_lease(tx, name, token)
+    if _own_lease(tx.state, name, token) is None:
+        raise AlreadyExists(
+            f"the lock of stack {name} has expired, and another client has had it since:"
+            f" see `stack history {name}`, and run the command again if necessary"
+        )
+    response = work()
+    stack = tx.state.stack_by_name(name)
+    if tx.changes and stack is not None and stack.lease is not None:
+        lease = replace(stack.lease, last_request_id=request_id, last_response=response)
+        tx.update(replace(stack, lease=lease))
+    return response
+
+
+def stored_response(state: ClusterState, name: str, token: str, request_id: str) -> str:
+    """Return the response to a request that has taken effect under a lease, else ""."""
+    lease = _own_lease(state, name, token)
+    return lease.last_response if lease and lease.last_request_id == request_id else ""
+
+
+def _own_lease(state: ClusterState, name: str, token: str) -> Lease | None:
+    stack = state.stack_by_name(name)
+    lease = stack.lease if stack else None
+    return lease if lease is not None and lease.token == token else None
 
 
 def check_lease(tx: Transaction, name: str, token: str) -> None:

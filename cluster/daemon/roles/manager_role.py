@@ -50,7 +50,14 @@ from cluster.dispatcher.log_broker import LogBroker
 from cluster.dispatcher.node_firewalls import NodeFirewalls
 from cluster.dispatcher.node_paths import NodePaths
 from cluster.dispatcher.volume_reports import ReportedVolumes
-from cluster.errors import FailedPrecondition, NotLeader, PermissionDenied, Unavailable
+from cluster.errors import (
+    CutOff,
+    FailedPrecondition,
+    NoLeader,
+    NotLeader,
+    PermissionDenied,
+    Unavailable,
+)
 from cluster.features.interface import ManagerContext
 from cluster.locality.takeover import takeover_steps
 from cluster.model.cluster import Cluster
@@ -310,7 +317,7 @@ class ManagerRole:
                 f"The last known certificate of {', '.join(expired)} has expired: switch the"
                 f" managers on, and {RENEW}. {NO_LEADER}"
             )
-        error = NotLeader(
+        error = NoLeader(
             NO_LEADER + (NOT_REACHED.format(managers=", ".join(names)) if names else "")
         )
         state = self.store.view()
@@ -403,14 +410,14 @@ class ManagerRole:
             async with asyncio.timeout(None) as limit:
                 return await run_beside(anext(parts, None), self._expire_on_new_leader(limit))
         except TimeoutError as error:
-            raise Unavailable(
+            raise CutOff(
                 "the leader changed during the request, which may still take effect: check before"
                 " you retry"
             ) from error
         except NotLeader, NotConnected:
             raise
         except Unavailable as error:
-            raise Unavailable(
+            raise CutOff(
                 "the leader disconnected during the request, which may still take"
                 f" effect: check before you retry ({error})"
             ) from error

@@ -219,7 +219,7 @@ def deploy(  # noqa: PLR0913, PLR0915 (one for each group of options)
             ignored=ignored,
             insists=insists_on_protection(ctx),
         )
-        connect = functools.cache(lambda: api_client(ctx))
+        connect = functools.cache(functools.partial(_patient_client, ctx))
         data_from = preview.data_from if preview else ""
         images = replace(images, data_from=data_from)
         before_build = functools.partial(_before_build, preflight, kept, data_from)
@@ -297,6 +297,12 @@ def deploy(  # noqa: PLR0913, PLR0915 (one for each group of options)
         _show_expiry(kept, client, wanted, output)
     output.end(is_detached=waiting.is_detached)
     return wanted
+
+
+def _patient_client(ctx: click.Context) -> EngineClient:
+    client = api_client(ctx)
+    client.is_patient = True
+    return client
 
 
 def _before_build(

@@ -245,9 +245,8 @@ class _Cluster:
         body = {"Archive": base64.b64encode(zlib.compress(pack_archive(archive))).decode()}
         route = f"/stackyard/volumes/{volume}/compare"
         try:
-            return msgspec.convert(
-                self._client.request("POST", route, {"path": path}, body), Comparison
-            )
+            found = self._client.request("POST", route, {"path": path}, body, is_repeatable=True)
+            return msgspec.convert(found, Comparison)
         except NotFound:
             return None
         except EngineError as error:

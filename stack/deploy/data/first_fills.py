@@ -73,7 +73,7 @@ def check_fills(
             if len(files) > FIRST_FILL.entries or size > FIRST_FILL.size_bytes:
                 raise ComposeError(f"{fill.place}: {too_large(fill)}: {by_hand(fill)}")
             query = {"stack": wanted.name, "size": size}
-            if client.request("POST", _route(fill), {**query, "try": 1}, body):
+            if client.request("POST", _route(fill), {**query, "try": 1}, body, is_repeatable=True):
                 ready.append(ReadyFill(fill, files, query, body))
     return ready
 

@@ -46,7 +46,9 @@ def check_take_overs(client: EngineClient, wanted: StackSpec) -> None:
     """
     for takeover in wanted.take_overs:
         with _explained(takeover):
-            client.request("POST", _route(takeover), {"try": 1}, _request(wanted, takeover))
+            client.request(
+                "POST", _route(takeover), {"try": 1}, _request(wanted, takeover), is_repeatable=True
+            )
 
 
 def take_over(client: EngineClient, wanted: StackSpec, lease_token: str) -> Iterator[str]:
@@ -66,7 +68,7 @@ def take_over(client: EngineClient, wanted: StackSpec, lease_token: str) -> Iter
 
 def _store(client: EngineClient, stack: str, records: Sequence[PathRecord]) -> None:
     route = f"/stackyard/project-paths/{quote(stack, safe='')}"
-    client.request("PUT", route, body={"Paths": msgspec.to_builtins(records)})
+    client.request("PUT", route, body={"Paths": msgspec.to_builtins(records)}, is_repeatable=True)
 
 
 def _route(takeover: TakeOver) -> str:

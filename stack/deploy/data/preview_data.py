@@ -57,7 +57,7 @@ def try_copy(client: EngineClient, wanted: StackSpec, source: str) -> list[str]:
     observed = read_stack(client, wanted, is_dry=True, beside_compose=True)
     steps = make_plan(wanted, observed, prune=False)
     body = deployment_request(steps, {}) | named_services(wanted, prune=False)
-    tried = client.request("POST", f"{_path(name, source)}/try", body=body)
+    tried = client.request("POST", f"{_path(name, source)}/try", body=body, is_repeatable=True)
     if not tried["Volumes"]:
         return [_kept_data(name, source, tried["KeepsDataFrom"]).message]
     volumes = ", ".join(tried["Volumes"])

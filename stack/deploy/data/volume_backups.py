@@ -32,8 +32,11 @@ from stack.engine_api.backup_policy import (
 from stack.engine_api.extensions import schedule_in
 from stack.engine_api.rollout_rules import AS_ROLLED_BACK, BACK_AFTER_FAILURE, PRUNED
 from stack.engine_api.well_known import EXTENSION_LABEL
-from stack.errors import EngineError, NotConverged, StackError
+from stack.errors import EngineError, NotConverged, NotFound, StackError
 from stack.translate.stack_spec import StackSpec
+
+_MAX_LOST_JOBS = 2
+"""A backup that an election has ended is begun again so often."""
 
 _NOT_DEPLOYED = "nothing was deployed for lack of a backup; --no-backup deploys without one"
 
@@ -115,24 +118,32 @@ def back_up(
         "Images": sorted({_image(spec) for spec in wanted.services}),
         "Lease": lease,
     }
-    try:
-        answer = client.request("POST", _path_of(wanted.name), body=body)
+
+    def make_backup() -> bool:
+        answer = client.request("POST", _path_of(wanted.name), body=body, is_repeatable=True)
         if passed_over := answer.get("PassedOver"):
             message = (
                 f"{', '.join(passed_over)}: no backup yet, as backups begin with this deployment"
             )
             notify(WarningEvent(message=message))
-        if answer["ID"]:
-            made = AtRisk(answer.get("Volumes", volumes.required), [])
-            notify(BackupEvent(message=f"Backing up {made} before the deployment"))
-            follow_backup_job(client, answer["ID"], notify, poller)
+        if not answer["ID"]:
+            return False
+        made = AtRisk(answer.get("Volumes", volumes.required), [])
+        notify(BackupEvent(message=f"Backing up {made} before the deployment"))
+        follow_backup_job(client, answer["ID"], notify, poller)
+        return True
+
+    try:
+        for _ in range(_MAX_LOST_JOBS):
+            with contextlib.suppress(NotFound):  # a job ends with its leader
+                return make_backup()
+        return make_backup()
     except StackError as error:
         if volumes.is_asked_for:
             error.add_note(_NOT_DEPLOYED)
             raise
         notify(WarningEvent(message=f"deploying without a backup of {volumes}: {error}"))
         return True
-    return bool(answer["ID"])
 
 
 def follow_backup_job(

@@ -39,7 +39,9 @@ def pull_new_images(
         headers = {REGISTRY_AUTH_HEADER: logins.get(step.name, "")}
         try:
             with client.another() as own:
-                answer = own.request("POST", path, {"image": image}, headers=headers)
+                answer = own.request(
+                    "POST", path, {"image": image}, headers=headers, is_repeatable=True
+                )
         except StackError:
             return False
         return bool(answer["Pending"]) and not answer["Errors"]
@@ -75,10 +77,10 @@ def _pull_and_wait(client: EngineClient, service_id: str, until_s: float) -> dic
     """Have a service's image pulled; return, by node, why it may still be missing."""
     path = f"/stackyard/services/{service_id}/pull"
     try:
-        answer = client.request("POST", path)
+        answer = client.request("POST", path, is_repeatable=True)
         while answer["Pending"] and time.monotonic() < until_s:
             time.sleep(INTERVAL_S)
-            answer = client.request("POST", path)
+            answer = client.request("POST", path, is_repeatable=True)
     except StackError as error:
         return {"the nodes": str(error)}
     errors: dict[str, str] = answer["Errors"]

@@ -16,7 +16,7 @@ from stack.engine.client import EngineClient
 from stack.engine.payloads import FileKind, Json
 from stack.engine_api.docker_phrases import IN_USE
 from stack.engine_api.extensions import dependencies_of
-from stack.errors import EngineError, EngineUnreachable, NotFound, TimedOut, Unavailable
+from stack.errors import EngineError, NotFound, TimedOut, Unavailable
 from stack.translate.object_names import stack_label
 
 _ORDER = ("service", "secret", "config", "network")
@@ -109,7 +109,9 @@ class Removal:
             self._client.remove_from_stack(
                 self._stack, _ids_by_kind(steps), prune=not self._is_whole
             )
-        except EngineUnreachable, Unavailable, NotFound:
+        except Unavailable:
+            raise  # smaller requests would fare no better
+        except NotFound:
             # Some objects may be gone already, which only single requests tolerate.
             self._remove_each(steps)
         except EngineError:

@@ -23,7 +23,7 @@ from stack.engine.client import EngineClient
 from stack.engine.local_engine import LocalEngine
 from stack.engine.payloads import Json
 from stack.engine_api.wording import format_size
-from stack.errors import EngineError, EngineUnreachable, Unavailable, UsageError
+from stack.errors import EngineError, Unavailable, UsageError
 from stack.features.registry.held_blobs import HeldBlobs
 from stack.features.registry.image_source import ImageSource, image_source
 from stack.features.registry.rebuilds import Rebuilds
@@ -33,15 +33,10 @@ CHUNK_BYTES: Final = 4 * 1024 * 1024
 CONNECTIONS: Final = 3
 """Large layers that are sent at a time; each connection over SSH is a process."""
 
-
-RETRY_FOR_S: Final = 60.0
-"""How long a request is repeated; that outlasts an election and the restart of a manager."""
-
 COPY_FOR_S: Final = 600.0
 """How long a push waits until a majority of the managers has copied an image."""
 
 _PUSH_ID_BYTES: Final = 8
-_PAUSE_S: Final = 1.0
 
 
 class BlobSender:
@@ -51,6 +46,7 @@ class BlobSender:
     """
 
     def __init__(self, client: EngineClient, notify: Callable[[str], None]) -> None:
+        client.is_patient = True  # an upload goes on where a restart has interrupted it
         self._notify = notify
         self._id = os.urandom(_PUSH_ID_BYTES).hex()  # the server tells pushes apart by it
         self._shared = client
@@ -69,13 +65,13 @@ class BlobSender:
     def size_of(self, digest: str) -> int | None:
         """Return the size of a blob that the cluster has, None if it is missing or partial."""
         with self._shared_lock:
-            found = _retrying(lambda: self._shared.pushed_blob(digest, push=self._id))
+            found = self._shared.pushed_blob(digest, push=self._id)
         return found["Received"] if found["Complete"] else None
 
     def reserve(self, digest: str, size: int) -> None:
         """Let the server refuse a blob that does not fit, before it is downloaded."""
         with self._shared_lock:
-            _retrying(lambda: self._shared.push_blob(digest, 0, size, b"", self._id))
+            self._shared.push_blob(digest, 0, size, b"", self._id)
 
     def send(self, digest: str, size: int, content: BinaryIO) -> None:
         """Send what the cluster lacks of a blob.
@@ -92,7 +88,7 @@ class BlobSender:
 
     def _send(self, digest: str, size: int, content: BinaryIO) -> None:
         with self._client_for(size) as client:
-            state = _retrying(lambda: client.pushed_blob(digest, push=self._id))
+            state = client.pushed_blob(digest, push=self._id)
             if state["Received"] and not state["Complete"]:
                 received = format_size(state["Received"])
                 self._notify(f"{short_digest(digest)}: continuing at {received}")
@@ -102,7 +98,7 @@ class BlobSender:
                 offset = state["Received"]
                 content.seek(offset)
                 chunk = content.read(CHUNK_BYTES)
-                state = _retrying(lambda: client.push_blob(digest, offset, size, chunk, self._id))  # noqa: B023 (called at once)
+                state = client.push_blob(digest, offset, size, chunk, self._id)
                 self.sent_bytes += max(0, state["Received"] - offset)
 
     @contextmanager
@@ -242,7 +238,7 @@ def name_image(
     shown = shown or image
     deadline_s = time.monotonic() + COPY_FOR_S
     while True:
-        found = _retrying(lambda: client.push_image(image, digest, stack, inputs))
+        found = client.push_image(image, digest, stack, inputs)
         if found["Copies"] * 2 > found["Managers"]:
             for warning in found.get("Warnings") or ():
                 notify(f"warning: {shown}: {warning}")
@@ -253,15 +249,3 @@ def name_image(
                 "so far; the others copy it once they are reachable"
             )
             return found
-
-
-def _retrying(request: Callable[[], Json]) -> Json:
-    """Send a request, and repeat it for `RETRY_FOR_S` while the server cannot be reached."""
-    deadline_s = time.monotonic() + RETRY_FOR_S
-    while True:
-        try:
-            return request()
-        except EngineUnreachable, Unavailable:
-            if time.monotonic() > deadline_s:
-                raise
-            time.sleep(_PAUSE_S)

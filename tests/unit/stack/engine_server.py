@@ -20,8 +20,8 @@ Json = dict[str, Any]
 
 
 class Failure(Exception):
-    def __init__(self, status: int, message: str) -> None:
-        self.status, self.message = status, message
+    def __init__(self, status: int, message: str, **members: Any) -> None:
+        self.status, self.message, self.members = status, message, members
 
 
 class EngineServer:
@@ -282,7 +282,7 @@ class EngineServer:
             case "POST", ["try"]:
                 return {"Refusals": [], "Warnings": [], "DataWarnings": []}
             case "POST", ["lease"]:
-                token = body["Token"] or "l1"
+                token = body["Token"]
                 if self.leases.setdefault(stack, token) != token:
                     raise Failure(409, f"stack {stack} is being deployed by somebody else")
                 return {"Token": token}
@@ -316,8 +316,6 @@ class EngineServer:
             ids.append(self._service(spec["Name"])["ID"])
         former = self.revisions.get(stack, 0)
         self.revisions[stack] = former + 1
-        if body.get("EndLease"):
-            del self.leases[stack]
         revisions = {"Revision": former + 1, "FormerRevision": former}
         return {"Services": ids, "Warnings": self.warnings, **revisions}
 
@@ -502,7 +500,7 @@ def serving(engine: EngineServer, directory: Path) -> Iterator[str]:
             try:
                 found = engine.answer(self.command, parts.path, query, json.loads(data or b"{}"))
             except Failure as failure:
-                status, found = failure.status, {"message": failure.message}
+                status, found = failure.status, {"message": failure.message, **failure.members}
             body = b"" if found is None else found
             if not isinstance(body, bytes):
                 body = json.dumps(found).encode()

@@ -1,9 +1,13 @@
 """Requests that a manager forwards to the leader."""
 
+from collections.abc import AsyncGenerator
 from pathlib import Path
 
+import aiohttp
 import pytest
 
+from cluster.errors import Unavailable
+from cluster.rpc.messages import ForwardPart, ForwardRequest
 from tests.support.manual_clock import ManualClock
 from tests.unit.cluster.api.api_client import HeaderClient, cluster_client
 from tests.unit.cluster.api.follower import Follower
@@ -43,3 +47,16 @@ async def test_the_leader_learns_that_a_request_is_of_dockers_client(tmp_path: P
         await client("POST", "/services/create", {}, **{"User-Agent": "Docker-Client/28.2.2"})
     assert node.forwarded is not None
     assert ("User-Agent", "Docker-Client/28.2.2") in node.forwarded.headers
+
+
+async def test_a_leader_that_fails_after_the_head_breaks_the_connection(tmp_path: Path) -> None:
+    class Orphaned(Follower):
+        async def forward(self, request: ForwardRequest) -> AsyncGenerator[ForwardPart]:
+            yield ForwardPart(status=200, headers=(("Content-Length", "20"),))
+            raise Unavailable("the leader was killed")
+
+    node = Orphaned()
+    async with cluster_client(HeaderClient, node, ManualClock(), tmp_path) as client:
+        node.answer = 200, b""
+        with pytest.raises(aiohttp.ClientError):
+            await client("POST", "/services/create", {})

@@ -44,7 +44,6 @@ def test_a_detached_deployment_sends_its_times_and_returns(
     assert code == 0, capsys.readouterr().err
     (sent,) = server.deployments
     assert sent["Atomic"] == {"Timeout": 60_000_000_000, "Stable": 7_000_000_000}
-    assert sent["EndLease"] is True
 
 
 @pytest.mark.parametrize("option", ["--timeout", "--stable"])
@@ -73,7 +72,6 @@ def test_surplus_objects_are_sent_to_the_managers_to_remove(
     assert (
         pruning["Atomic"] | {"PruneServices": ["s9"], "PruneNetworks": ["n9"]} == pruning["Atomic"]
     )
-    assert pruning["EndLease"] is True
     assert "PruneServices" not in leaving["Atomic"]
     assert not [one for one in server.requests if one.startswith("DELETE")]
 
@@ -91,7 +89,6 @@ def test_a_waiting_client_lets_the_managers_prune_and_waits_for_the_removal(
     assert "Removing service shop_old" in said.out
     sent = server.deployments[0]
     assert sent["Atomic"]["PruneServices"] == ["s9"]
-    assert sent["EndLease"] is False
     assert "s9" not in server.services
 
 
@@ -145,8 +142,7 @@ def test_surplus_is_what_existed_when_the_deployment_was_sent(
     with serving(server, tmp_path) as host:
         code = run(["-H", host, "deploy", "--detach", "--prune"])
     assert code == 0, capsys.readouterr().err
-    first, second, *pruned = server.deployments
-    assert [one["EndLease"] for one in (first, second)] == [not before, not after]
+    _refused, _repeated, *pruned = server.deployments
     assert [one["Message"] for one in pruned] == ["pruned"] * len(after)
     assert server.requests == [f"DELETE /services/{one}" for one in after]
 

@@ -19,11 +19,13 @@ LABELS = {"com.docker.stack.namespace": "shop"}
 class SlowToFree(StacksServer):
     """Its network is in use until the lease has been prolonged."""
 
+    is_leased = False
     is_prolonged = False
 
     def answer(self, method: str, path: str, query: dict[str, str], body: Any) -> Any:
-        if path.endswith("/lease") and method == "POST" and body["Token"]:
-            self.is_prolonged = True
+        if path.endswith("/lease") and method == "POST":
+            self.is_prolonged = self.is_leased
+            self.is_leased = True
         if method == "DELETE" and "/networks/" in path and not self.is_prolonged:
             raise Failure(403, "network is in use")
         return super().answer(method, path, query, body)

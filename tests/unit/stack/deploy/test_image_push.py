@@ -12,7 +12,8 @@ from typing import Any
 
 import pytest
 
-from stack.engine.endpoint import Endpoint
+from stack.engine.client import EngineClient
+from stack.engine.endpoint import Endpoint, find_address
 from stack.engine.local_engine import LocalEngine
 from stack.errors import EngineError, EngineUnreachable, StackError
 from stack.features.registry.push import CHUNK_BYTES, BlobSender, push_images
@@ -105,10 +106,11 @@ def test_the_error_of_the_cluster_is_kept(
     assert registry.error is target.refusal
 
 
-class Cluster:
+class Cluster(EngineClient):
     """A client whose connection breaks once, after the server has taken the chunk."""
 
     def __init__(self, received: int = 0) -> None:
+        super().__init__(find_address("unix:///unused", {}))
         self.content = b"x" * received
         self.offsets: list[int] = []
         self.breaks = True
@@ -116,29 +118,24 @@ class Cluster:
     def another(self) -> Cluster:
         return self
 
-    def close(self) -> None:
-        pass
-
-    def pushed_blob(self, digest: str, push: str) -> dict[str, Any]:
-        assert push
-        return {"Received": len(self.content), "Complete": digest == digest_of(self.content)}
-
-    def push_blob(
-        self, digest: str, offset: int, size: int, data: bytes, push: str
-    ) -> dict[str, Any]:
-        self.offsets.append(offset)
-        if offset == len(self.content):
-            self.content += data
-        if self.breaks:
-            self.breaks = False
-            raise EngineUnreachable("broken")
-        return self.pushed_blob(digest, push)
+    def _attempt(
+        self, method: str, path: str, query: Any = None, body: Any = None, *_: Any, **__: Any
+    ) -> Any:
+        assert query["push"]
+        if method == "POST":
+            self.offsets.append(query["offset"])
+            if query["offset"] == len(self.content):
+                self.content += body
+            if self.breaks:
+                self.breaks = False
+                raise EngineUnreachable("broken")
+        return {"Received": len(self.content), "Complete": path.endswith(digest_of(self.content))}
 
 
 def test_an_upload_continues_after_a_lost_connection() -> None:
     content = b"x" * (CHUNK_BYTES + 10)
     cluster, lines = Cluster(received=5), []
-    sender = BlobSender(cluster, lines.append)  # type: ignore[arg-type]
+    sender = BlobSender(cluster, lines.append)
     sender.send(digest_of(content), len(content), io.BytesIO(content))
     assert cluster.content == content
     assert cluster.offsets == [5, 5, CHUNK_BYTES + 5]  # the second continues at the returned offset

@@ -97,7 +97,16 @@ def test_the_managers_are_asked_for_default_volumes_only_before_a_release(image:
     assert found == (AtRisk([], [], ["rows"], is_asked_for=False) if ask.called else None)
 
 
-def test_a_change_of_the_leader_fails_a_deployment_only_if_a_file_asks_for_the_backup() -> None:
+def test_a_backup_that_ends_with_its_leader_is_begun_again() -> None:
+    client = Mock()
+    client.request.side_effect = [{"ID": "lost"}, {"ID": "next"}]
+    done = {"Steps": [], "Error": "", "IsDone": True}
+    client.volume_job.side_effect = [NotFound(404, "the leader has changed since"), done]
+    assert back_up(client, StackSpec("shop", (), (), ()), AtRisk(["rows"], []), "", Mock(), Mock())
+    client.volume_job.assert_called_with("next")
+
+
+def test_ever_new_leaders_fail_a_deployment_only_if_a_file_asks_for_the_backup() -> None:
     client = Mock()
     client.request.return_value = {"ID": "job", "Volumes": ["rows"]}
     client.volume_job.side_effect = NotFound(404, "the leader has changed since")

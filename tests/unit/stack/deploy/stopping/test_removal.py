@@ -22,7 +22,7 @@ class LosingItsLeader(EngineServer):
         request = f"{method} {path.rpartition('/')[2]}"
         if request in self.left and "label" not in query.get("filters", ""):
             self.left.remove(request)
-            raise Failure(503, "the managers have no leader")
+            raise Failure(503, "the leader has changed", IsCutOff=True)
         return super().answer(method, path, query, body)
 
 
