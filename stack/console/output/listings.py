@@ -160,6 +160,8 @@ def _task_row(
     current = f"{state} {age(status.get('Timestamp', ''), now_s)}".strip()
     if "UnhealthySince" in status:
         current += " (unhealthy)"
+    if "KilledAfter" in status:
+        current += f" (killed after {status['KilledAfter'] / 1e9:g} s)"
     of_run = cast("Service", {"Spec": {"Labels": task.get("Labels")}})  # a one-off task has its own
     return {
         "ID": short_id(task["ID"]),

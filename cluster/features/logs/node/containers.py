@@ -15,6 +15,7 @@ from cluster.model.ids import TaskId
 from cluster.model.spec_struct import Json, Labels
 from cluster.model.stack import stack_of
 from cluster.model.tasks.hooks import owner_of
+from cluster.model.tasks.observed_container import was_killed
 from cluster.model.tasks.task import Task
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
@@ -77,7 +78,8 @@ def full_record(inspected: Json, task: Task | None) -> LogRecord:
             reason = "its health check failed"
             has_failed = True
         elif not reason and _was_stopped(task):
-            reason = "it was stopped"
+            is_killed = was_killed(container) and task.stop_grace_ns
+            reason = "it was killed after its grace period" if is_killed else "it was stopped"
             has_failed = False
     # A leftover may be any repetition of a crash loop, or may have been ended by a reboot.
     is_first = task is not None and (not task.restarts or ended_at - started_at >= STABLE_NS)

@@ -10,7 +10,9 @@ from cluster.features.logs.record import LogRecord
 from cluster.features.logs.rules import StoredLog, is_private
 from cluster.features.logs.steps import Scope, Wanted
 from cluster.model.log_retention import LogRetention
+from cluster.model.tasks.task_state import TaskState
 from stack.engine_api.well_known import RUN_LABEL, SERVICE_ID_LABEL, TASK_ID_LABEL
+from tests.unit.cluster.agent.tasks import a_task
 from tests.unit.cluster.commands.stack_steps import Cluster, new
 from tools.support.builders import seconds
 
@@ -110,6 +112,22 @@ def test_a_leftover_that_has_failed_is_not_taken_for_a_first_failure() -> None:
     }
     record = full_record(inspected, None)
     assert (record.has_failed, record.is_first_failure) == (True, False)
+
+
+@pytest.mark.parametrize(
+    ("exit_code", "signal", "is_killed"), [(137, "", True), (0, "", False), (137, "SIGKILL", False)]
+)
+def test_the_log_of_a_stopped_task_says_whether_it_had_to_be_killed(
+    exit_code: int, signal: str, is_killed: bool
+) -> None:
+    times = {"StartedAt": "2026-01-31T02:00:00Z", "FinishedAt": "2026-01-31T03:00:00Z"}
+    inspected = {
+        "Id": "c",
+        "Config": {"Labels": {"com.docker.swarm.task.id": "t1"}, "StopSignal": signal},
+        "State": {"Status": "exited", "ExitCode": exit_code, **times},
+    }
+    record = full_record(inspected, a_task("t1", TaskState.SHUTDOWN))
+    assert ("killed" in record.reason, record.has_failed) == (is_killed, False)
 
 
 def test_the_rollback_of_a_removed_stack_gives_a_token_none_of_its_earlier_logs() -> None:
