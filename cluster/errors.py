@@ -36,6 +36,7 @@ from contextlib import contextmanager
 from typing import Final, NamedTuple, Self
 
 from stack.engine_api.docker_phrases import OUT_OF_SEQUENCE
+from stack.engine_api.error_codes import ErrorCode
 from stack.engine_api.losses import Loss, accept_options
 from stack.engine_api.task_reasons import TaskReason
 
@@ -76,6 +77,9 @@ class ClusterError(Exception):
     names_no_others = False
     """Whether the message names only nodes, and what the request itself has named."""
 
+    code: ErrorCode = ""
+    """What a client reads in place of the message."""
+
     task_reason: TaskReason = ""
     """The reason of a task that fails with this error, if it has a special one."""
 
@@ -108,6 +112,11 @@ class ClusterError(Exception):
     def about(self, kind: str, name: str) -> Self:
         """Set the subject, and return the error."""
         self.subject = (kind, name)
+        return self
+
+    def with_code(self, code: ErrorCode) -> Self:
+        """Set the code, and return the error."""
+        self.code = code
         return self
 
     def because(self, task_reason: TaskReason) -> Self:

@@ -26,6 +26,7 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from stack.deploy.waiting.progress import FailedTask
+    from stack.engine_api.error_codes import ErrorCode
     from stack.engine_api.losses import Loss
 
 
@@ -33,6 +34,7 @@ class StackError(Exception):
     """Base class of all errors that end a command with a message."""
 
     exit_code = 1
+    code: ErrorCode = ""  # of the server's response
 
 
 class UsageError(StackError):

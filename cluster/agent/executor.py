@@ -28,6 +28,10 @@ class TaskController(Protocol):
         """What a user should know about how the container was started, each in one line."""
 
     @property
+    def incomplete_data(self) -> dict[str, str]:
+        """What `TaskStatus.incomplete_data` is to say."""
+
+    @property
     def runs_init_scripts(self) -> bool:
         """Whether a database without a health check is still setting its storage up."""
 

@@ -455,7 +455,9 @@ class TaskRunner:
     def _report_first_start(self) -> None:
         controller = self._controller
         self._amend(
-            warnings=tuple(controller.warnings), runs_init_scripts=controller.runs_init_scripts
+            warnings=tuple(controller.warnings),
+            incomplete_data=controller.incomplete_data,
+            runs_init_scripts=controller.runs_init_scripts,
         )
 
     def _report_hook(self, done: int, running: TaskError) -> None:
@@ -503,6 +505,7 @@ class TaskRunner:
             head_start_ns=self.status.head_start_ns,
             hooks_done=hooks_done,
             warnings=tuple(warnings) or self.status.warnings,
+            incomplete_data=self.status.incomplete_data,
             unsafe_databases=() if report.state.is_terminal else self.status.unsafe_databases,
             runs_init_scripts=self._controller.runs_init_scripts,
             killed_after_ns=self.status.killed_after_ns,

@@ -13,6 +13,7 @@ from aiohttp import web
 from cluster import errors
 from cluster.api.transport.http_server import start_stream
 from cluster.api.transport.request_gate import closed_gate_of
+from cluster.model.spec_struct import kept
 from stack.engine_api.redaction import without_values
 
 JSON = "application/json"
@@ -50,7 +51,7 @@ def error_response(error: errors.ClusterError) -> web.Response:
         return json_response({"message": str(error), "Losses": losses}, status=status)
     if isinstance(error, errors.Unavailable) and error.is_cut_off:
         return json_response({"message": str(error), "IsCutOff": True}, status=status)
-    return message_response(status, str(error))
+    return json_response({"message": str(error)} | kept(Code=error.code), status=status)
 
 
 def message_response(status: int, message: str) -> web.Response:

@@ -47,6 +47,7 @@ def truncated_status(status: TaskStatus, task: Task) -> TaskStatus:
             container_id=container.container_id[:_LONGEST_NAME],
             hostname=container.hostname[:_LONGEST_NAME],
         )
+    incomplete = list(status.incomplete_data.items())[:_MOST_WARNINGS]
     published = task.endpoint_spec.ports if task.endpoint_spec is not None else ()
     return replace(
         status,
@@ -55,6 +56,9 @@ def truncated_status(status: TaskStatus, task: Task) -> TaskStatus:
         detail=status.detail[:_LONGEST_TEXT],
         remedy=status.remedy[:_LONGEST_WARNING],
         warnings=tuple(one[:_LONGEST_WARNING] for one in status.warnings[:_MOST_WARNINGS]),
+        incomplete_data={
+            name[:_LONGEST_WARNING]: text[:_LONGEST_WARNING] for name, text in incomplete
+        },
         unsafe_databases=tuple(map(_truncated_database, status.unsafe_databases[:_MOST_WARNINGS])),
         container=container,
         ports=tuple(replace(port, name="") for port in status.ports[: len(published)]),

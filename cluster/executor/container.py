@@ -152,7 +152,14 @@ class ContainerController:
         for controller in (*self._steps.values(), self):
             unapplied |= controller.unapplied
         texts = [f"{text}: {advice}" for text, advice in unapplied.items()]
-        return [*self._first_start.warnings.values(), *texts]
+        return [*map(str, self._first_start.warnings.values()), *texts]
+
+    @property
+    def incomplete_data(self) -> dict[str, str]:
+        warnings = self._first_start.warnings.items()
+        return {
+            place.source: warning.problem for place, warning in warnings if warning.needs_consent
+        }
 
     @property
     def runs_init_scripts(self) -> bool:

@@ -16,7 +16,6 @@ from cluster.model.stack import stack_of
 from cluster.model.tasks.volume_mounts import mounts_of
 from cluster.model.volumes.volume import NodeVolume
 from cluster.store.state import ClusterState
-from stack.engine_api.phrases import STOP_WRITERS
 from stack.engine_api.volume_options import VolumeSettings, difference, is_other_data
 
 _MOST_WRITERS = 3
@@ -46,7 +45,9 @@ def other_options(state: ClusterState, spec: ServiceSpec) -> Iterator[OtherOptio
             )
 
 
-def other_writers(state: ClusterState, spec: ServiceSpec) -> Iterator[tuple[Node, str, str, str]]:
+def other_writers(
+    state: ClusterState, spec: ServiceSpec
+) -> Iterator[tuple[Node, NodeVolume, str, str]]:
     """Yield where plain containers write to a volume that a service writes to as well.
 
     Plain containers are those that are not tasks. Each result is a node, the volume, the problem
@@ -59,8 +60,8 @@ def other_writers(state: ClusterState, spec: ServiceSpec) -> Iterator[tuple[Node
                 f"container {', '.join(names[:_MOST_WRITERS])} on {node.shown_name} uses volume "
                 f"{volume.name} for writing, and so does service {spec.name}"
             )
-            stop = f"{STOP_WRITERS}{' '.join(names[:_MOST_WRITERS])}` there"
-            yield node, volume.name, text, f"two writers can destroy a database: {stop}"
+            stop = f"run `docker stop {' '.join(names[:_MOST_WRITERS])}` there"
+            yield node, volume, text, f"two writers can destroy a database: {stop}"
 
 
 def asked_by(mount: Mount) -> VolumeSettings:

@@ -13,7 +13,6 @@ from cluster.locality.homes import homes_of
 from cluster.locality.renewal import is_renewable
 from cluster.model.nodes.node import Node
 from cluster.store.state import ClusterState
-from stack.engine_api.phrases import TAKE_OVER_WITH
 from stack.engine_api.well_known import LOGIN_LABEL
 
 _CONTINUE_ALONE: Final = "cluster init --force-new-cluster"
@@ -24,7 +23,7 @@ def takeover_steps(state: ClusterState, survivor: Node, lost: Sequence[Node]) ->
     names = " and ".join(sorted(node.shown_name for node in lost))
     steps = [
         f"If you cannot wait, switch {names} off at your provider",
-        f"let {survivor.shown_name} {TAKE_OVER_WITH} {takeover_command(survivor)}",
+        f"let {survivor.shown_name} take over with {takeover_command(survivor)}",
     ]
     if volumes := _restorable_volumes(state, lost):
         steps.append(f"and go on from the last backups with `stack backup restore {join(volumes)}`")

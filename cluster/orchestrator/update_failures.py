@@ -202,6 +202,8 @@ def _paused_or_rolled_back(
             state="rollback_paused" if rolls_back else "paused",
             message=f"{what}{reason} {because}",
             failed_slots=(),
+            failed_task_id=failed_task.id,
+            obstacle=obstacle,
         )
         return replace(service, update_status=paused)
     back = replace(
@@ -211,6 +213,7 @@ def _paused_or_rolled_back(
         since=now,
         outdated_slots=0,
         failed_slots=(),
+        failed_task_id=failed_task.id,
         unreported_error=failed_task.status.error or "a task has ended",
     )
     return replace(

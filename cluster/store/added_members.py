@@ -62,6 +62,11 @@ PASSED_OVER: Final = frozenset(
         "TaskStatus.detail",
         "TaskStatus.remedy",
         "TaskStatus.failover_after_s",
+        "VolumeHome.lacks_room",  # the next run stores these two again
+        "Saved.lacks_room",
+        "TaskStatus.incomplete_data",  # its node reports that again with the task's next status
+        "UpdateStatus.failed_task_id",  # without these two, the message names the task
+        "UpdateStatus.obstacle",
         "FailedCheck.is_broken",  # without it, a deployment waits as for a slow start
     }
 )

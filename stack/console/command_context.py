@@ -182,9 +182,7 @@ def add_server_notes(error: StackError, ctx: click.Context) -> None:
     They say why this server was asked (a remote token, a Docker context or the remembered cluster),
     and they name the managers if it is a worker.
     """
-    from stack.engine_api.phrases import MANAGER_EXPIRED  # as in `new_client`
-
-    if MANAGER_EXPIRED.is_in(str(error)):  # the right server has answered
+    if error.code == "managers-expired":  # the right server has answered
         return
     if isinstance(error, Unavailable) and OF_WORKERS in str(error):
         _add_managers(error, ctx)

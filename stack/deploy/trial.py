@@ -17,7 +17,6 @@ from stack.deploy.planning.stack_reader import read_stack
 from stack.deploy.project_losses import project_losses
 from stack.engine.client import EngineClient
 from stack.engine_api.losses import Loss, accept_options, loss_from
-from stack.engine_api.phrases import LOCAL_NETWORK
 from stack.engine_api.project_files import shown_path
 from stack.engine_api.rollout_rules import RolloutFailure
 from stack.errors import EngineError, StackError, Unaccepted
@@ -48,6 +47,7 @@ class Verdict(msgspec.Struct, frozen=True):
     warnings: tuple[str, ...] = ()
     losses: tuple[Loss, ...] = ()
     lacks: tuple[Lack, ...] = ()
+    holders: Mapping[str, list[str]] = {}  # the local network or plain containers behind a text
     is_tried: bool = False
     data_warnings: tuple[str, ...] | None = ()
 
@@ -88,16 +88,21 @@ def _beside_compose(verdict: Verdict, projects: Sequence[RunningProject]) -> Ver
 
     A local network of the leader becomes a warning. Only the leader sees whether Compose made it.
     """
-    local = [text for text in verdict.refusals if LOCAL_NETWORK.is_in(text)]
+    local = [text for text in verdict.refusals if any(held in text for held in verdict.holders)]
     return msgspec.structs.replace(
         verdict,
         refusals=tuple(text for text in verdict.refusals if text not in local),
-        warnings=tuple(unexplained((*local, *verdict.warnings), projects)),
+        warnings=tuple(unexplained((*local, *verdict.warnings), verdict.holders, projects)),
     )
 
 
 def foreseen(
-    client: EngineClient, wanted: StackSpec, steps: Sequence[Step], *, prune: bool
+    client: EngineClient,
+    wanted: StackSpec,
+    steps: Sequence[Step],
+    projects: Sequence[RunningProject],
+    *,
+    prune: bool,
 ) -> list[str]:
     """Return the managers' refusals and warnings about a plan, all as warnings for a preview.
 
@@ -115,7 +120,8 @@ def foreseen(
         f"{lack.message} (stack deploy fails)" if lack.failure else lack.message
         for lack in verdict.lacks
     )
-    return [*refusals, *verdict.warnings, *lacks] if verdict.is_tried else []
+    texts = [*refusals, *verdict.warnings, *lacks] if verdict.is_tried else []
+    return unexplained(texts, verdict.holders, projects)
 
 
 def pruning_warnings(
@@ -182,6 +188,7 @@ def try_steps(
         warnings=tuple(answer["Warnings"]),
         losses=tuple(losses),
         lacks=tuple(lacks),
+        holders=answer.get("Holders", {}),
         is_tried=True,
         data_warnings=tuple(answer["DataWarnings"]),
     )

@@ -34,6 +34,7 @@ from stack.engine.endpoint import (
 from stack.engine.http_connection import HttpError, Response, exchange
 from stack.engine.transport import TIMEOUT_S, open_socket
 from stack.engine_api.docker_phrases import OUT_OF_SEQUENCE, PAGE_NOT_FOUND
+from stack.engine_api.error_codes import ErrorCode
 from stack.engine_api.losses import NO_CONSENT, loss_from
 from stack.engine_api.releases import BY_WAY_OF_OLDEST, RELEASE_HEADER, is_too_old, too_old
 from stack.errors import (
@@ -482,9 +483,11 @@ def _decode(content_type: str, data: bytes) -> Any:
 
 
 def _error(status: int, data: bytes) -> EngineError | Unaccepted:
+    code: ErrorCode = ""
     try:
         body = json.loads(data)
         message = body["message"]
+        code = body.get("Code", "")
         if "Losses" in body:
             return Unaccepted(tuple(map(loss_from, body["Losses"])))
         if "IsCutOff" in body:
@@ -498,4 +501,6 @@ def _error(status: int, data: bytes) -> EngineError | Unaccepted:
         message += ": not supported by Docker Swarm"
     if OUT_OF_SEQUENCE in message:
         return OutOfSequence(status, message)
-    return _ERRORS.get(status, EngineError)(status, message)
+    error = _ERRORS.get(status, EngineError)(status, message)
+    error.code = code
+    return error

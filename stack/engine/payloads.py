@@ -66,6 +66,7 @@ class TaskStatus(TypedDict, total=False):
     Reason: TaskReason
     Cause: str
     NextStep: str
+    IncompleteData: dict[str, str]
     Warnings: list[str]
     Timestamp: str
     UnhealthySince: str

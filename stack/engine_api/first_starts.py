@@ -1,19 +1,15 @@
-"""Reads from the warnings of tasks which databases have data that may be incomplete.
+"""Describes as losses the databases whose data may be incomplete.
 
-A node warns if the first start of a service was interrupted (`cluster.executor.first_starts`). The
-warning about a database ends with the option that keeps its data. The managers' guard and the
-client take such a warning for a loss, until a restart that accepts it has ended the warning.
+A node reports that the first start of a database was interrupted (`cluster.executor.first_starts`).
+The managers' guard and the client take that for a loss, until a restart that accepts it.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator, Mapping
 
 from stack.engine_api.losses import Loss, names_in_files
-from stack.engine_api.phrases import KEEP_INCOMPLETE
 
 
-def incomplete_data(stack: str, warnings: Iterable[str]) -> Iterator[Loss]:
-    """Yield a loss for each of a task's warnings that asks the user to choose."""
-    for warning in warnings:
-        if name := KEEP_INCOMPLETE.after(warning):
-            text = KEEP_INCOMPLETE.before(warning)
-            yield Loss("incomplete", name, text, names_in_files(stack, name))
+def incomplete_data(stack: str, problems: Mapping[str, str]) -> Iterator[Loss]:
+    """Yield a loss for each problem that a task has with a volume or a path."""
+    for name, text in problems.items():
+        yield Loss("incomplete", name, text, names_in_files(stack, name))

@@ -7,8 +7,6 @@ Labels of `com.docker` are those of Docker's own client and engine.  The documen
 from collections.abc import Mapping
 from typing import Final
 
-from stack.engine_api.phrases import LOCAL_NETWORK
-
 NAMESPACE_LABEL: Final = "com.docker.stack.namespace"
 """On every object of a stack: the stack's name."""
 
@@ -160,7 +158,7 @@ PLAIN_IMAGE: Final = r"[a-z0-9]+(?:[./-][a-z0-9]+)*(?::[a-z0-9][a-z0-9.-]{0,127}
 def taken_by_local_network(name: str, node: str) -> str:
     """Return the error for a stack's network whose name is that of a network of one engine."""
     return (
-        f"network with name {name} {LOCAL_NETWORK} of {node}, probably left by "
+        f"network with name {name} already exists as a local network of {node}, probably left by "
         "docker compose or by an earlier deployment with driver: bridge: run 'docker compose down' "
         f"(without -v) or 'docker network rm {name}' there, or give this one another name"
     )

@@ -20,7 +20,9 @@ def find_mark(shop: Shop, directory: Path = Path("/missing")) -> StartMark:
     [task] = shop.tasks("db")
     place = DataPlace(directory, "shop_data", "shop_data")
     warning = interruption_warning(task, place, "h1", is_kept=False)
-    shop.cluster.store.put(replace(task, status=replace(task.status, warnings=(warning,))))
+    incomplete = {place.source: warning.problem} if warning.needs_consent else {}
+    status = replace(task.status, warnings=(str(warning),), incomplete_data=incomplete)
+    shop.cluster.store.put(replace(task, status=status))
     return StartMark(task_id=task.id, spec_version=1, warned_by=task.service_id)
 
 

@@ -134,6 +134,7 @@ class FakeController:
         self._id = task.id
         self._on_change = on_change
         self.warnings: list[str] = []
+        self.incomplete_data: dict[str, str] = {}
         self.runs_init_scripts = False
 
     def close(self) -> None:

@@ -75,6 +75,7 @@ class IdleController:
         self._id = task_id
         self._on_change = on_change
         self.warnings: list[str] = []
+        self.incomplete_data: dict[str, str] = {}
         self.runs_init_scripts = False
         self.container: ObservedContainer | None = None
 

@@ -15,7 +15,6 @@ import msgspec
 from cluster.model.units import SECOND_NS
 from cluster.model.volumes.volume import VolumeBackup
 from cluster.runtime.clock import SystemClock
-from stack.engine_api.phrases import NO_SPARE_ROOM
 from tools.lab.cluster import HOSTS, wait_for
 from tools.lab.lab import Lab
 
@@ -118,7 +117,7 @@ class DefaultBackups:
 
     def _lacks_room(self) -> bool:
         lines = self._diagnose().splitlines()
-        return any(self._volume in line and NO_SPARE_ROOM.is_in(line) for line in lines)
+        return any(self._volume in line and "a quarter of each disk" in line for line in lines)
 
     def _newest_s(self) -> float:
         """Return the Unix time of the newest backup on a host without the volume; 0 for none."""

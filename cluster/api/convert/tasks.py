@@ -129,7 +129,11 @@ def _status(status: TaskStatus) -> dict[str, Any]:
     if status.reason:
         shown |= explanation_json(status)
     shown |= kept(OpenPorts=list(status.open_ports), ClosedPorts=list(status.closed_ports))
-    shown |= kept(PortWait=status.port_wait_ns, KilledAfter=status.killed_after_ns)
+    shown |= kept(
+        IncompleteData=dict(status.incomplete_data),
+        PortWait=status.port_wait_ns,
+        KilledAfter=status.killed_after_ns,
+    )
     if status.container is not None:
         shown["ContainerStatus"] = {
             "ContainerID": status.container.container_id,

@@ -1,7 +1,7 @@
 """Handles requests for stacks, an extension of the API (docs/design/stacks.md)."""
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from http import HTTPStatus
 from typing import Any, Final
 
@@ -53,6 +53,7 @@ from cluster.errors import (
     PermissionDenied,
     Unaccepted,
 )
+from cluster.locality.mount_conflicts import other_writers
 from cluster.model.ids import ServiceId
 from cluster.model.messages.logs import LogSelection
 from cluster.model.messages.node_paths import PathsOrder
@@ -212,12 +213,15 @@ async def try_revision(api: RequestContext, request: ApiRequest) -> web.StreamRe
     token = api.caller.token
     wanted = await request.decoded(decode_deployment, request.version)
     refusals = {}
+    holders: dict[str, Sequence[str]] = {}  # the local network or the containers that cause a text
     for network in wanted.networks:
         try:
             await check_network(api, network)
         except (AlreadyExists, PermissionDenied) as error:
             is_denied = isinstance(error, PermissionDenied)
             refusals["network", network.name] = Refusal("Name", str(error), is_denied)
+            if not is_denied:
+                holders[str(error)] = [network.name]
     await api.node.ensure_current()
     _check_named(api, wanted)
     state = api.node.store().view()
@@ -238,8 +242,13 @@ async def try_revision(api: RequestContext, request: ApiRequest) -> web.StreamRe
     losses = api.consent.unaccepted(outcome.losses)
     shown += (_loss_json(name, loss) for loss in losses)
     refused = {loss.text for loss in losses}
+    for service in wanted.services:
+        for _, volume, text, _ in other_writers(state, service.spec):
+            if any(text in warning for warning in outcome.warnings):  # a token may not get it
+                holders[text] = volume.writers
     answer: dict[str, object] = {
         "Refusals": shown,
+        "Holders": holders,
         "Warnings": [text for text in outcome.warnings if text not in refused],
         "DataWarnings": [],  # The client of 0.7.0 reads this.
     }

@@ -111,7 +111,6 @@ from cluster.model.units import QUOTED_CHARACTERS
 from cluster.runtime.computation import compute
 from cluster.runtime.log import log
 from stack.engine_api.docker_phrases import PAGE_NOT_FOUND
-from stack.engine_api.phrases import MANAGER_EXPIRED
 from stack.engine_api.releases import CLIENT_PRODUCT, RELEASE_HEADER, is_too_old, too_old
 from stack.version import package_version
 
@@ -441,13 +440,16 @@ class RequestHandler:
 
 def _with_way_out(error: NotLeader) -> NotLeader:
     """Return the error with the steps by which this manager would take over, if there are any."""
-    return NoLeader(f"{error} {error.way_out}") if error.way_out else error
+    if not error.way_out:
+        return error
+    return NoLeader(f"{error} {error.way_out}").with_code("may-take-over")
 
 
 def _without_names(error: NotLeader) -> NotLeader:
     """Return what a client may learn of a missing leader before it is authenticated."""
     if isinstance(error, CertificateExpired):
-        return NoLeader(f"{MANAGER_EXPIRED}: an administrator has to {RENEW}")
+        text = f"a manager's certificate has expired: an administrator has to {RENEW}"
+        return NoLeader(text).with_code("managers-expired")
     return NoLeader("this manager has no leader")
 
 

@@ -18,4 +18,4 @@ def incomplete_databases(change: ServiceChange) -> Iterator[Loss]:
             continue
         for task in change.before.tasks_of_service(service.id):
             if task.is_active:
-                yield from incomplete_data(change.stack, task.status.warnings)
+                yield from incomplete_data(change.stack, task.status.incomplete_data)

@@ -27,7 +27,6 @@ from cluster.store.previews import is_preview, previews_in
 from cluster.store.state import ClusterState
 from stack.engine_api.built_images import run_name
 from stack.engine_api.packs import REPOSITORIES
-from stack.engine_api.phrases import USE_PUSHED_IMAGE
 from stack.engine_api.proxy import STACK as ENTRY
 
 
@@ -114,7 +113,7 @@ def check_lookup(token: DeployToken, state: ClusterState, image: PushedImage) ->
             f"write `image: {image.name}@DIGEST` with the digest that `stack image push` has "
             "printed, or have an administrator deploy the stack once"
         )
-        raise denied(token, f"{USE_PUSHED_IMAGE} {repository(image.name)}", way_out)
+        raise _image_denied(token, repository(image.name), way_out)
 
 
 def check_image_name(token: DeployToken, state: ClusterState, image: str) -> None:
@@ -130,7 +129,7 @@ def check_image_name(token: DeployToken, state: ClusterState, image: str) -> Non
         way_out = (
             "its name has to begin with that of the stack (leave `image:` out beside `build:`)"
         )
-        raise denied(token, f"{USE_PUSHED_IMAGE} {name}", way_out)
+        raise _image_denied(token, name, way_out)
     if len(own) < len(_ordinary_owner(state, name)):
         raise _other_stack_error(token, name)
 
@@ -147,7 +146,7 @@ def check_push(
     name = repository(image)
     if token.previews is not None and not _previews_in_name(token, state, name):
         way_out = "its name has to begin with that of a preview that exists"
-        raise denied(token, f"{USE_PUSHED_IMAGE} {name}", way_out)
+        raise _image_denied(token, name, way_out)
     own = {
         one.digest
         for one in images
@@ -300,5 +299,8 @@ def _other_stack_error(token: DeployToken, name: str) -> PermissionDenied:
     other = f"{own}/{name[len(own) + 1 :] or 'app'}"
     if other == name:
         other = f"{name}-{own}"
-    what = f"{USE_PUSHED_IMAGE} {name}"
-    return denied(token, what, f"it may belong to another stack; use `image: {other}`")
+    return _image_denied(token, name, f"it may belong to another stack; use `image: {other}`")
+
+
+def _image_denied(token: DeployToken, name: str, way_out: str) -> PermissionDenied:
+    return denied(token, f"use the pushed image {name}", way_out).with_code("image-denied")

@@ -15,7 +15,6 @@ from cluster.model.tasks.task import Task
 from cluster.model.volumes.volume import is_own
 from stack.engine_api.databases import has_database_files, is_database
 from stack.engine_api.host_paths import may_hold_data
-from stack.engine_api.phrases import KEEP_INCOMPLETE
 
 
 class DataPlace(NamedTuple):
@@ -24,6 +23,17 @@ class DataPlace(NamedTuple):
     path: Path
     source: str  # the volume's name, or the mounted path
     volume: str = ""  # the volume whose removal deletes the data, if there is one
+
+
+class Interruption(NamedTuple):
+    """The warning about a place that may be half set up."""
+
+    problem: str  # with the steps that delete the data
+    keeping: str  # how to keep the data instead
+    needs_consent: bool = False  # it stops deployments until a user has chosen
+
+    def __str__(self) -> str:
+        return f"{self.problem}. {self.keeping}"
 
 
 async def data_places(engine: Engine, inspected: Json) -> list[DataPlace]:
@@ -40,7 +50,9 @@ async def data_places(engine: Engine, inspected: Json) -> list[DataPlace]:
     return list(dict.fromkeys(places))
 
 
-def interruption_warning(task: Task, place: DataPlace, node_name: str, *, is_kept: bool) -> str:
+def interruption_warning(
+    task: Task, place: DataPlace, node_name: str, *, is_kept: bool
+) -> Interruption:
     """Say that a place may be half set up, and how to go on; this blocks.
 
     Only the warning about a database stops deployments. Many other programs crash once at their
@@ -55,17 +67,19 @@ def interruption_warning(task: Task, place: DataPlace, node_name: str, *, is_kep
         removal = "empty that directory"
     stack = f"stack -p {stack_of(task.service_labels)}"
     service = short_service_name(task)
-    if is_kept:
-        keeping = ". The service was restarted, so the data is kept and this warning ends"
-    elif _is_of_database(task, place):
-        keeping = f"{KEEP_INCOMPLETE}{place.source}"
-    else:
-        keeping = f". To keep the data and end this warning, run `{stack} restart {service}`"
-    return (
+    problem = (
         f"{subject} may be incomplete, as the first start of {task.service_name} on it was"
         f" interrupted. To delete the data and start afresh, run `{stack} down {service}`,"
-        f" {removal}, and deploy again{keeping}"
+        f" {removal}, and deploy again"
     )
+    if is_kept:
+        keeping = "The service was restarted, so the data is kept and this warning ends"
+    elif _is_of_database(task, place):
+        keeping = f"To keep the data as it is, deploy once with --accept {place.source}"
+        return Interruption(problem, keeping, needs_consent=True)
+    else:
+        keeping = f"To keep the data and end this warning, run `{stack} restart {service}`"
+    return Interruption(problem, keeping)
 
 
 def _is_of_database(task: Task, place: DataPlace) -> bool:

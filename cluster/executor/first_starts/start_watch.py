@@ -18,7 +18,12 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.engine.engine import Engine
-from cluster.executor.first_starts.data_places import DataPlace, data_places, interruption_warning
+from cluster.executor.first_starts.data_places import (
+    DataPlace,
+    Interruption,
+    data_places,
+    interruption_warning,
+)
 from cluster.executor.first_starts.start_marks import StartMark, is_empty, read_mark, write_mark
 from cluster.executor.initialisation import has_init_scripts, runs_init_scripts
 from cluster.model.ids import TaskId
@@ -53,7 +58,7 @@ class FirstStartWatch:
         self._empty: list[DataPlace] = []
         self._marked: list[DataPlace] = []  # by this task
         self._accepted: list[DataPlace] = []
-        self.warnings: dict[DataPlace, str] = {}
+        self.warnings: dict[DataPlace, Interruption] = {}
         self.runs_init_scripts = False  # and has no health check that would show it
 
     async def before_start(self, container_id: str, node_name: str) -> None:

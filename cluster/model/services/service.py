@@ -9,7 +9,7 @@ from typing import Final, Literal
 
 import msgspec
 
-from cluster.model.ids import NodeId, ServiceId
+from cluster.model.ids import NodeId, ServiceId, TaskId
 from cluster.model.images.image_origin import registry_host
 from cluster.model.images.registry_login import RegistryAuth
 from cluster.model.meta import Meta
@@ -284,6 +284,8 @@ class UpdateStatus(ObjectStruct, frozen=True, kw_only=True, gc=False):
     outdated_slots: int = 0  # 0 until they have been counted
     failed_slots: tuple[FailedSlot, ...] = ()
     unreported_error: str = ""
+    failed_task_id: TaskId = TaskId("")  # the task for which it was paused or rolled back
+    obstacle: str = ""  # why it was paused, although it was to be rolled back
 
     @property
     def has_failed_unreported(self) -> bool:

@@ -3,6 +3,7 @@
 A task is never restarted: the orchestrator replaces it. `task_state` has the transitions.
 """
 
+from collections.abc import Mapping
 from typing import Final, NamedTuple, Self
 
 import msgspec
@@ -102,6 +103,7 @@ class TaskStatus(ObjectStruct, frozen=True, kw_only=True, gc=False):
     awaits_health: bool = False  # it is starting, and its container runs with all its data
     hooks_done: int = 0  # of `Task.steps` and then `post_start`, those that have succeeded
     warnings: tuple[str, ...] = ()  # of its node, such as an edited file that was not applied
+    incomplete_data: Mapping[str, str] = {}  # by volume or path: a database's interrupted start
     unsafe_databases: tuple[UnsafeDatabase, ...] = ()  # while its container runs
     failed_check: FailedCheck | None = None  # `error` has the check's output
     open_ports: tuple[int, ...] = ()  # those of `Checks.ports` that accept connections

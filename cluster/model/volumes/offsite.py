@@ -55,6 +55,7 @@ class Saved(ObjectStruct, frozen=True, kw_only=True, gc=False):
     at: Timestamp = Timestamp(0)
     size_bytes: int = 0
     error: str = ""
+    lacks_room: bool = False  # that error is that the copy of a default volume does not fit
     is_dump: bool | None = None
     shrunk_at: Timestamp = Timestamp(0)
     larger_bytes: int = 0

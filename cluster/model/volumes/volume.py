@@ -251,6 +251,7 @@ class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
     origin: VolumeBackup | None = None  # the backup that the data was restored from
     keepers: tuple[NodeId, ...] = ()  # the nodes that backups were sent to
     backup_error: str = msgspec.field(default="", name="copy_error")  # of the last backup run
+    lacks_room: bool = False  # that error is that its default backups do not fit
     unsaved_keys: str = ""  # why that run lacks data of a Redis, in a word of `unsaved_keys`
     # Why the failover has not happened, until the node is back.
     failover_error: str = msgspec.field(default="", name="recovery_error")

@@ -23,7 +23,7 @@ from stack.deploy.data.path_table import check_take_overs
 from stack.deploy.planning.differences import changes_of, text_lines, withheld_changes
 from stack.deploy.planning.plan import ObservedStack, make_plan
 from stack.deploy.planning.plan_file import plan_file
-from stack.deploy.planning.running_compose import running_projects, unexplained
+from stack.deploy.planning.running_compose import running_projects
 from stack.deploy.planning.stack_reader import read_stack
 from stack.deploy.trial import foreseen, try_stack, try_steps
 from stack.engine.client import EngineClient
@@ -145,7 +145,7 @@ def show_differences(
         say(f"note: {one_line(running.note())}", err=True)
     if not is_tried:
         steps = make_plan(pinned, observed, prune=prune)
-        print_warnings(unexplained(foreseen(client, wanted, steps, prune=prune), projects))
+        print_warnings(foreseen(client, wanted, steps, projects, prune=prune))
     elif client.endpoint.token and not (images.stores or wanted.built_images):
         steps = make_plan(pinned, observed, prune=prune)
         try_steps(client, wanted, steps, prune=prune, logins=images.logins(wanted.services))

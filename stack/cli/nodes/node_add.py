@@ -29,7 +29,6 @@ from stack.console.duration_type import seconds_option
 from stack.console.option_groups import repeated_option
 from stack.console.terminal import harmless, say
 from stack.engine.client import EngineClient
-from stack.engine_api.phrases import TAKE_OVER_WITH
 from stack.errors import Unavailable, UsageError
 from stack.features.proxy.replicas import second_replica_advice, start_second_replica
 from stack.hosts.adding import Addition, Request
@@ -187,7 +186,7 @@ def _connect_to_replace(
     try:
         client = connect_to_cluster(ctx)
     except Unavailable as error:
-        if may_offer and TAKE_OVER_WITH.is_in(str(error)):
+        if may_offer and error.code == "may-take-over":
             survivor = api_client(ctx)
             return survivor, offer_takeover(survivor, replaced)
         error.add_note(

@@ -11,7 +11,7 @@ from stack.deploy.options import WaitOptions
 from stack.deploy.poller import Poller
 from stack.deploy.stopping.service_stops import change_service
 from stack.deploy.waiting.converge import Notify, converge, list_ended
-from stack.deploy.waiting.task_status import has_ended, task_warnings
+from stack.deploy.waiting.task_status import has_ended
 from stack.engine.client import EngineClient
 from stack.engine_api.first_starts import incomplete_data
 from stack.engine_api.losses import Loss, accept_options
@@ -30,7 +30,7 @@ def incomplete_databases(
     found = []
     for task in client.tasks({"label": stack_label(wanted.name), "desired-state": "running"}):
         if task.get("ServiceID") in service_ids and not has_ended(task):
-            losses = incomplete_data(wanted.name, task_warnings([task]))
+            losses = incomplete_data(wanted.name, task["Status"].get("IncompleteData", {}))
             found += [(task["ServiceID"], loss) for loss in losses]
     return found
 

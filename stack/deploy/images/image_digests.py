@@ -26,7 +26,6 @@ from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.built_images import Remark
 from stack.engine_api.login_advice import login_advice
-from stack.engine_api.phrases import USE_PUSHED_IMAGE
 from stack.engine_api.well_known import IMAGE_LABEL
 from stack.errors import EngineError, EngineUnreachable, StackError
 from stack.translate.object_names import full_image, pinned_image
@@ -403,7 +402,7 @@ def _without_digest(
 ) -> _Outcome:
     """Decide whether an image without a digest is built, refused, or deployed with a warning."""
     has_digest = known.is_enough and bool(known.text)
-    if USE_PUSHED_IMAGE.is_in(str(reason)) and not has_digest:
+    if reason.code == "image-denied" and not has_digest:
         denial = f"image {image}: {reason}"  # only nodes that happen to have a copy could run it
         return _Outcome(warning=denial) if _is_run(image, observed) else _Outcome(refusal=denial)
     may_push = build is not None and _may_push(image, build, reason)

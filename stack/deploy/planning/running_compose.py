@@ -5,12 +5,11 @@ to. A deployment is refused until that network is gone (`stack.deploy.planning.s
 """
 
 import contextlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Network
-from stack.engine_api.phrases import LOCAL_NETWORK, STOP_WRITERS
 from stack.errors import EngineError
 from stack.translate.stack_spec import StackSpec
 
@@ -35,12 +34,9 @@ class RunningProject(NamedTuple):
             "(without -v) removes it"
         )
 
-    def explains(self, warning: str) -> bool:
-        """Whether a warning of the managers is only about what the project holds."""
-        if LOCAL_NETWORK.is_in(warning):
-            return not set(warning.split()).isdisjoint(self.networks)
-        writers, _, _ = STOP_WRITERS.after(warning).partition("`")
-        return bool(writers) and self.containers.issuperset(writers.split())
+    def holds(self, names: Iterable[str]) -> bool:
+        """Whether all these networks or containers are the project's."""
+        return self.containers.union(self.networks).issuperset(names)
 
 
 def project_of(network: Network) -> str:
@@ -75,12 +71,17 @@ def running_projects(client: EngineClient, wanted: StackSpec) -> list[RunningPro
     return projects
 
 
-def unexplained(warnings: Iterable[str], projects: Iterable[RunningProject]) -> list[str]:
-    """Return the warnings that the notes about these projects do not replace."""
-    remaining = list(warnings)
-    for project in projects:
-        remaining = [text for text in remaining if not project.explains(text)]
-    return remaining
+def unexplained(
+    warnings: Iterable[str], holders: Mapping[str, list[str]], projects: Sequence[RunningProject]
+) -> list[str]:
+    """Return the warnings that the notes about these projects do not replace.
+
+    `holders` is as in `stack.deploy.trial.Verdict`.
+    """
+    explained = [
+        text for text, names in holders.items() if any(project.holds(names) for project in projects)
+    ]
+    return [warning for warning in warnings if not any(text in warning for text in explained)]
 
 
 def _wanted_ports(wanted: StackSpec) -> Iterator[str]:

@@ -261,7 +261,7 @@ class OffsiteBackups:
                     with failures.of(frozen.group):
                         lines |= await self._upload_group(setting, frozen, now, failures)
             for name, error in failures.unfit.items():
-                await self._note(setting, (name,), error=error.text)
+                await self._note(setting, (name,), error=error.text, lacks_room=True)
             for group in job.groups:
                 with failures.of(group):
                     for name in group.only(lines).names:

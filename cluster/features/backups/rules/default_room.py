@@ -32,7 +32,6 @@ from cluster.model.volumes.volume import FrozenVolume, VolumeBackup
 from cluster.store.backup_pins import data_rollback_of
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
-from stack.engine_api.phrases import NO_SPARE_ROOM
 
 WAYS_OUT: Final = (
     "free disk space, or set a policy in the volume's x-stack: `backups: 1` may use the rest of the"
@@ -51,7 +50,8 @@ class NoSpareRoom(DiskFull):
         for error in refusals:
             reasons += error.reasons if isinstance(error, NoSpareRoom) else [error.text]
         self.reasons: list[str] = list(dict.fromkeys(reasons))[:_NAMED_DISKS]
-        super().__init__(f"{NO_SPARE_ROOM}{'; '.join(self.reasons)}: {WAYS_OUT}")
+        rule = "backups without a policy leave a quarter of each disk free"
+        super().__init__(f"{rule}: {'; '.join(self.reasons)}: {WAYS_OUT}")
 
 
 def dispensable(state: ClusterState, node: Node) -> list[VolumeBackup]:
@@ -107,8 +107,8 @@ def note_room(tx: Transaction, unfit: Mapping[str, NoSpareRoom], fitted: Iterabl
     errors |= {name: error.text for name, error in unfit.items()}
     for name, error in errors.items():
         home = homes_of(tx.state).get(name)
-        if home is not None and home.backup_error != error:
-            set_home(tx, name, replace(home, backup_error=error))
+        if home is not None and (home.backup_error, home.lacks_room) != (error, name in unfit):
+            set_home(tx, name, replace(home, backup_error=error, lacks_room=name in unfit))
 
 
 def total_of(sizes: Iterable[Footprint]) -> Footprint:

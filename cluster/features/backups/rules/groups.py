@@ -44,7 +44,6 @@ from cluster.store.state import ClusterState
 from cluster.store.table import Table
 from stack.engine_api.anonymous_volumes import SERVICE_LABEL, SLOT_LABEL, is_anonymous
 from stack.engine_api.backup_policy import BackupPolicy
-from stack.engine_api.phrases import NO_SPARE_ROOM
 
 MOST_BACKUPS: Final = 5000
 MOST_OF_VOLUME: Final = 100
@@ -165,8 +164,7 @@ def has_default_policy(state: ClusterState, name: str) -> bool:
 def lacks_room(state: ClusterState, name: str) -> bool:
     """Whether runs leave a volume with the default policy out, as its copies do not fit."""
     home = homes_of(state).get(name)
-    has_failed = home is not None and NO_SPARE_ROOM.begins(home.backup_error)
-    return has_failed and has_default_policy(state, name)
+    return home is not None and home.lacks_room and has_default_policy(state, name)
 
 
 def with_room(state: ClusterState, names: Sequence[str]) -> Sequence[str]:

@@ -34,7 +34,6 @@ from cluster.model.volumes.offsite import CLUSTER, Offsite, Saved
 from cluster.model.volumes.unsaved_keys import TURNED_OFF, unsaved_text
 from cluster.model.volumes.volume import VolumeHome
 from cluster.store.state import ClusterState, wanted_key
-from stack.engine_api.phrases import NO_SPARE_ROOM
 
 MISSED_RUNS: Final = 2
 GRACE_NS: Final = 60 * SECOND_NS
@@ -67,7 +66,7 @@ class Health(NamedTuple):
     def lacks_room(self) -> bool:
         """Whether runs leave the volume out; `sets` then has its last backups."""
         is_default = self.group.members[self.name].is_default
-        return is_default and NO_SPARE_ROOM.begins(self.home.backup_error)
+        return is_default and self.home.lacks_room
 
     @property
     def max_age_ns(self) -> int:

@@ -39,7 +39,6 @@ from cluster.model.volumes.volume import VolumeHome
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.backup_policy import without_policy
-from stack.engine_api.phrases import NO_SPARE_ROOM
 
 DEFAULT_KEEP: Final = {"last": 3, "hourly": 24, "daily": 7, "weekly": 4, "monthly": 6}
 BACKUP_EVERY_NS: Final = 3600 * SECOND_NS
@@ -168,7 +167,9 @@ def after_restore(tx: Transaction, source: Destination | None) -> None:
     if (setting := offsite_of(tx.state)) is None:
         return
     destination = source or setting.destination
-    saved = {name: replace(last, error="") for name, last in setting.saved.items()}
+    saved = {
+        name: replace(last, error="", lacks_room=False) for name, last in setting.saved.items()
+    }
     paused = replace(setting, destination=destination, is_paused=True, line=0, saved=saved)
     write_offsite(tx, paused)
     if source is None:
@@ -187,6 +188,8 @@ def note(tx: Transaction, url: str, name: str, **outcome: Any) -> None:
     if setting is not None and setting.destination.url == url:
         known = {CLUSTER, name, *homes_of(tx.state), *_of_removed_stacks(tx.state)}
         saved = {other: last for other, last in setting.saved.items() if other in known}
+        if "error" in outcome:  # the flag describes the error, so a new one replaces it too
+            outcome = {"lacks_room": False, **outcome}
         saved[name] = replace(saved.get(name, Saved()), **outcome)
         write_offsite(tx, replace(setting, saved=saved))
 
@@ -203,7 +206,7 @@ def _of_removed_stacks(state: ClusterState) -> set[str]:
 
 def lacks_room_to_upload(state: ClusterState, name: str) -> bool:
     """Whether off-site runs leave a default volume out, as its node has no room for the copy."""
-    return NO_SPARE_ROOM.begins(saved_of(state, name).error) and has_default_policy(state, name)
+    return saved_of(state, name).lacks_room and has_default_policy(state, name)
 
 
 def groups_with(state: ClusterState, names: Sequence[str]) -> list[BackupGroup]:

@@ -335,4 +335,4 @@ def note_error(tx: Transaction, group: BackupGroup, error: str) -> None:
             continue
         home = homes_of(tx.state).get(name)
         if home and home.backup_error != error and not lacks_room(tx.state, name):
-            set_home(tx, name, replace(home, backup_error=error))
+            set_home(tx, name, replace(home, backup_error=error, lacks_room=False))

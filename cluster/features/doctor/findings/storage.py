@@ -65,9 +65,9 @@ def mount_findings(state: ClusterState) -> Iterator[Finding]:
             found = finding(severity, "volumes.options", conflict.node, text, way_out(name))
             yield found.about(services=[service.spec.name], volumes=[name])
         if service.spec.is_global or service.spec.replicas:
-            for node, name, text, remedy in other_writers(state, service.spec):
+            for node, volume, text, remedy in other_writers(state, service.spec):
                 found = finding("warning", "volumes.writers", node, text, remedy)
-                yield found.about(services=[service.spec.name], volumes=[name])
+                yield found.about(services=[service.spec.name], volumes=[volume.name])
 
 
 def _spread_replicas(state: ClusterState, service: Service) -> Iterator[Finding]:

@@ -17,6 +17,7 @@ from cluster.locality.homes import forget_home, homes_of, set_home
 from cluster.model.ids import NodeId
 from cluster.model.messages.node_step import NodeStep
 from cluster.model.services.container import Mount
+from cluster.model.tasks.explanations import explain
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS
 from cluster.model.volumes.volume import NodeVolume
@@ -42,6 +43,22 @@ def test_a_waiting_task_names_the_newest_backup_and_its_age_stays_right() -> Non
     assert world.schedule().wake_at == world.clock.now() + 50 * SECOND_NS
     world.clock.advance(3 * 3600)
     assert "is 3 hours old" in world.reason
+
+
+@pytest.mark.parametrize(
+    ("failover_after_s", "outlook"),
+    [
+        (0, "It waits until that data is back or restored. The newest backup is "),
+        (600, "It returns by itself soon after that node has been down for 10 minutes, "),
+    ],
+)
+def test_a_waiting_task_says_when_it_runs_again(failover_after_s: int, outlook: str) -> None:
+    [task] = World(failover_after_s=failover_after_s).schedule().update
+    assert task.status.reason == "data-restorable"
+    cause, next_step = explain(task.status)
+    assert cause == "volume data is on a, which is down since 22:13 UTC"
+    assert next_step.startswith(outlook)
+    assert "`stack backup restore data` restores it" in next_step
 
 
 def test_the_doctor_names_the_lost_volume_rather_than_an_earlier_failure() -> None:
