@@ -314,13 +314,12 @@ class EngineClient(Connection):
             return None
         return self._of_stack("POST", stack, "/try", query, request)
 
-    def keeps_stacks(self, stack: str) -> bool:
-        """Whether the server is stackd. Unlike `is_stackd`, this asks what a deploy token may."""
-        return bool(self._abilities(stack))
-
     def hides_values(self, stack: str) -> bool:
         """Whether this client's access is read-only, so that it gets placeholders for values."""
-        return self._abilities(stack).get("CanTry") is False
+        try:
+            return self._of_stack("GET", stack, "", {"try": "true"}).get("CanTry") is False
+        except NotFound:  # `stack import` also reads a Docker Swarm
+            return False
 
     def check_sees_values(self, stack: str, purpose: str) -> None:
         """Raise `StackError` if the server `hides_values`; `purpose` follows "cannot"."""
@@ -329,12 +328,6 @@ class EngineClient(Connection):
                 f"cannot {purpose} with read-only access, which shows no values of variables, no"
                 " commands and no contents of files: ask somebody who may deploy it"
             )
-
-    def _abilities(self, stack: str) -> Json:
-        try:
-            return self._of_stack("GET", stack, "", {"try": "true"})
-        except NotFound:
-            return {}
 
     def keep_preview(self, stack: str, request: Json) -> Json:
         """Begin a preview, or move its expiry; returns the stack's member ``Preview``."""

@@ -11,7 +11,8 @@ from typing import Any
 
 import pytest
 
-from stack.engine.client import EngineClient
+from stack.check.refusals import translated
+from stack.cli.projects import project_paths
 from stack.project_files.tracked import Tracked
 from tests.simulation.shop_checkouts import Shop, shop
 
@@ -641,10 +642,11 @@ def test_bind_mounts_that_no_label_holds_are_unchanged(
 ) -> None:
     shop.write({"conf/a": "a", "conf/state/b": "b"})
     with monkeypatch.context() as earlier:
-        earlier.setattr(EngineClient, "keeps_stacks", lambda *_: False)
+        earlier.setattr(
+            project_paths, "stack_with_paths", lambda loaded, *_, **__: translated(loaded)
+        )
         web = with_replicas("./conf:/conf:ro", "./up:/up")
-        said = shop.deploy("--strict", web=web, db=["./conf/state:/state", ".:/all:ro"])
-    assert "relative paths stay bind mounts" in said
+        shop.deploy(web=web, db=["./conf/state:/state", ".:/all:ro"])
     assert "warning" not in shop.deploy("--dry-run")
 
 

@@ -21,7 +21,7 @@ from stack.deploy.images.image_digests import (
 from stack.engine.client import EngineClient
 from stack.engine.local_engine import LocalEngine
 from stack.engine_api.built_images import run_name
-from stack.errors import NotFound, StackError
+from stack.errors import StackError
 from stack.features.registry.push import check_server, push_images
 from stack.translate.object_names import full_image
 
@@ -45,9 +45,8 @@ def pushable_images(
         lookup = registry_lookup(client, stack)
         hiding = [name for name in images if hides_registry(name, buildable, lookup)]
     except StackError as error:
-        reason = "the server takes no images" if isinstance(error, NotFound) else error
         warning = (
-            f"nothing was pushed ({reason}), so deployments will not use these images: push them "
+            f"nothing was pushed ({error}), so deployments will not use these images: push them "
             "with `stack build --push` or to a registry, or deploy with --build"
         )
         return Pushable([], [warning])

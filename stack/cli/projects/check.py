@@ -81,7 +81,7 @@ def check(  # noqa: PLR0913 (one for each option)
                 if client.hides_values(loaded.compose.name):
                     text = "with read-only access, mounted paths are checked as for a new stack"
                     say(f"note: {text}", err=True)
-                elif client.keeps_stacks(loaded.compose.name):
+                else:
                     return as_laid_out(loaded, laid_out(loaded, client))
         return first_deployed(loaded)
 

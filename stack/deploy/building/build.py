@@ -23,7 +23,7 @@ from stack.deploy.secrets.hidden_values import error_descriptor
 from stack.engine.client import EngineClient
 from stack.engine.endpoint import Endpoint
 from stack.engine.local_engine import LocalEngine
-from stack.errors import EngineError, NotFound, StackError, UsageError, reason_of
+from stack.errors import EngineError, StackError, UsageError, reason_of
 from stack.translate.object_names import full_image
 from stack.translate.stack_spec import StackSpec
 
@@ -84,8 +84,6 @@ def why_not_built(client: EngineClient, image: str, find_engine: Callable[[], En
     way_out = "push it to a registry that `image:` names"
     try:
         client.pushed_blob(UNKNOWN_DIGEST, image)
-    except NotFound:
-        return f"and this server takes no images, unlike stackd: {way_out}"
     except EngineError as error:
         return f"and it cannot be pushed ({error}): {way_out}"
     try:

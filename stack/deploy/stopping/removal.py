@@ -7,6 +7,7 @@ when the tasks have left them.  It stops the services of one request in the reve
 
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
+from functools import partial
 
 from stack.deploy.events import ObjectEvent, line_of
 from stack.deploy.planning.plan import Step
@@ -50,9 +51,8 @@ def remove_stack(
 class Removal:
     """Removes objects of a stack.
 
-    `is_whole` says that the whole stack is removed. Then a secret or config that is used outside of
-    the stack is an error, and the tasks are waited for even if no network is removed. Otherwise
-    such a secret or config just stays.
+    `is_whole` says that the whole stack is removed. Then the tasks are waited for even if no
+    network is removed.
 
     `timeout_s` is the time for the tasks to end. It is granted again for each service that others
     depend on, and for each network to become free.
@@ -131,35 +131,31 @@ class Removal:
             if step.kind == "network":
                 self._remove_when_free(step)
             else:
-                in_use = self._try_to_remove(step)
-                if in_use and self._is_whole:
-                    raise in_use
+                self._client.repeated(partial(self._remove_if_present, step))
 
     def _remove_when_free(self, step: Step) -> None:
         refusals: list[EngineError] = []
 
         def look() -> bool:
-            if in_use := self._try_to_remove(step):
-                refusals.append(in_use)
-            return not in_use
+            try:
+                self._remove_if_present(step)
+            except EngineError as error:
+                if IN_USE not in str(error):
+                    raise
+                refusals.append(error)
+                return False
+            return True
 
         self._poller.wait_until(look, lambda: refusals[-1], self._timeout_s)
 
-    def _try_to_remove(self, step: Step) -> EngineError | None:
-        """Remove an object if it still exists; return the refusal if it is in use."""
-        try:
-            with suppress(NotFound):
-                if step.kind == "service":
-                    self._client.remove_service(step.object_id)
-                elif step.kind == "network":
-                    self._client.remove_network(step.object_id)
-                else:
-                    self._client.remove_file(step.kind, step.object_id)
-        except EngineError as error:
-            if step.kind == "service" or IN_USE not in str(error):
-                raise
-            return error
-        return None
+    def _remove_if_present(self, step: Step) -> None:
+        with suppress(NotFound):
+            if step.kind == "service":
+                self._client.remove_service(step.object_id)
+            elif step.kind == "network":
+                self._client.remove_network(step.object_id)
+            else:
+                self._client.remove_file(step.kind, step.object_id)
 
     def wait_for_tasks(self, tasks: list[str], timeout_s: float) -> None:
         """Wait until the tasks with these IDs are gone."""

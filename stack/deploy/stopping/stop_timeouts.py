@@ -11,9 +11,8 @@ from typing import Final
 
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Service
-from stack.engine_api.docker_phrases import PAGE_NOT_FOUND
 from stack.engine_api.stop_timeouts import LIFETIME_S
-from stack.errors import NotFound, StackError
+from stack.errors import StackError
 
 _PATH: Final = "/stackyard/tasks/stop-timeout"
 
@@ -28,23 +27,13 @@ def stopping_within(
     """Give the services' containers so many seconds if they are stopped in this context.
 
     With None they keep their stop grace period.
-
-    Raises:
-        StackError: the server is Docker Swarm; nothing was changed.
     """
     ids = [one["ID"] for one in services]
     if seconds is None or not ids:
         yield
         return
     request = {"Services": ids, "Seconds": seconds}
-    try:
-        client.request("POST", _PATH, None, request)
-    except NotFound as error:
-        if PAGE_NOT_FOUND not in str(error):
-            raise
-        raise StackError(
-            "this server does not support -t, so nothing was stopped: leave out -t"
-        ) from None
+    client.request("POST", _PATH, None, request)
     is_over = threading.Event()
     renewing = threading.Thread(target=_renew, args=(client.another, request, is_over), daemon=True)
     renewing.start()

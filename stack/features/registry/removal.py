@@ -5,13 +5,13 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from stack.compose.resolve import Options, resolve
-from stack.console.command_context import if_unsupported, print_warnings
+from stack.console.command_context import print_warnings
 from stack.console.project_choice import chosen_source, command_here
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Service
 from stack.engine_api.well_known import IMAGE_LABEL
-from stack.errors import EngineError, NoComposeFile, StackError
+from stack.errors import EngineError, NoComposeFile
 from stack.translate.object_names import scoped
 
 _PATH: Final = "/stackyard/images/remove"
@@ -86,9 +86,7 @@ def _request(client: EngineClient, stack: str, images: Sequence[ProjectImage]) -
         "Images": sorted({image.name for image in images}),
         "Built": sorted({image.name for image in images if image.is_built}),
     }
-    on_docker_swarm = "this server does not support --rmi, so nothing was removed: leave it out"
-    with if_unsupported(StackError(on_docker_swarm)):
-        return dict(client.request("POST", _PATH, None, request))
+    return dict(client.request("POST", _PATH, None, request))
 
 
 def _default_name(stack: str, service: str) -> str:

@@ -116,7 +116,6 @@ def test_wait_timeout_ends_the_wait(cli: Cli) -> None:
 
 @pytest.mark.parametrize(("pull", "digest"), [("always", NEW), ("missing", OLD), ("never", OLD)])
 def test_pull_decides_whether_a_moved_tag_is_followed(cli: Cli, pull: str, digest: str) -> None:
-    """The server ignores the query for pushed images, as Docker Swarm does."""
     cli(*UP, "db")
     cli.engine.digests = {"i:latest": NEW}
     cli(*UP, "--pull", pull)
@@ -139,7 +138,7 @@ def test_docker_swarm_changes_nothing_for_an_option_that_it_lacks(cli: Cli, word
     cli(*UP)
     before = specs(cli)
     cli(*words.split(), code=1)
-    assert "this server does not support" in cli.err
+    assert "not supported by Docker Swarm" in cli.err
     assert specs(cli) == before
 
 

@@ -134,9 +134,7 @@ def test_previews_plans_and_refused_files_build_nothing(cli: Cli, done: list[str
     assert done == []
 
 
-@pytest.mark.parametrize(
-    "why", ["this machine cannot build", "takes no images", "cannot be pushed"]
-)
+@pytest.mark.parametrize("why", ["this machine cannot build", "cannot be pushed"])
 def test_an_image_that_cannot_be_built_here_is_refused_at_its_line(
     cli: Cli, done: list[str], why: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
@@ -144,7 +142,7 @@ def test_an_image_that_cannot_be_built_here_is_refused_at_its_line(
 
     def refusing(method: str, path: str, *rest: Any) -> Any:
         if "/blobs/" in path:
-            raise Failure(404 if "takes" in why else 403, "not for this token")
+            raise Failure(403, "not for this token")
         return answer(method, path, *rest)
 
     if "machine" in why:
