@@ -1,5 +1,6 @@
 """Whose logs a caller gets, and which kept logs go first."""
 
+import pytest
 from msgspec.structs import replace
 
 from cluster.commands.services import remove_service
