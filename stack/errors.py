@@ -25,7 +25,6 @@
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from stack.deploy.waiting.progress import FailedTask
     from stack.engine_api.error_codes import ErrorCode
     from stack.engine_api.losses import Loss
 
@@ -116,9 +115,11 @@ class ServerTooOld(StackError):
 class NotConverged(StackError):
     """The cluster has accepted the stack, but does not run it as requested."""
 
-    def __init__(self, message: str, failed: tuple[FailedTask, ...] = ()) -> None:
+    def __init__(self, message: str, task_id: str = "", services: tuple[str, ...] = ()) -> None:
+        """The task and the names of the services are those that are to blame, if known."""
         super().__init__(message)
-        self.failed = failed
+        self.task_id = task_id
+        self.services = services
 
 
 class RolledBack(NotConverged):

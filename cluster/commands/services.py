@@ -42,7 +42,6 @@ from cluster.orchestrator import update_failures
 from cluster.orchestrator.dependencies import dependents_among
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
-from stack.engine_api.rollout_rules import REQUESTED_ROLLBACK
 from stack.engine_api.volume_options import way_out
 
 _SUFFIX_CHARACTERS: Final = 4  # random ones, after a generated name that is taken
@@ -190,7 +189,7 @@ def roll_back_service(tx: Transaction, service_text: str, version: int) -> Accep
         state="rollback_started",
         started_at=tx.now,
         since=tx.now,
-        message=REQUESTED_ROLLBACK,
+        message="manually requested rollback",
     )
     auth = service.login_for(service.previous_spec, service.previous_registry_auth)
     spec = limited_again(tx.state, service.previous_spec, service.spec)

@@ -172,7 +172,7 @@ def archive_if_empty(tx: Transaction, name: str) -> None:
         return
     stack = tx.state.stack_by_name(name)
     rollout = stack.rollout if stack is not None else None
-    goes_back = rollout is not None and rollout.state == "going back"
+    goes_back = rollout is not None and rollout.state == "going back" and not rollout.former
     is_preview = stack is not None and stack.preview is not None
     stays = goes_back or is_preview
     pinned = {pin.revision_id for pin in pins_in(tx.state)}

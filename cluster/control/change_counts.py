@@ -18,7 +18,7 @@ from cluster.model.units import SECOND_NS
 from cluster.store.change import Deleted, StoredObject
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Committed
-from stack.engine_api.rollout_rules import REJECTED_BY_ENFORCER, RolloutState
+from stack.engine_api.rollout_rules import REJECTED_BY_ENFORCER, RolloutOutcome
 
 ENDS_OF_UPDATES: Final[tuple[UpdateState, ...]] = (
     "completed",
@@ -28,10 +28,11 @@ ENDS_OF_UPDATES: Final[tuple[UpdateState, ...]] = (
 )
 """The states in which an update does not go on by itself."""
 
-ENDS_OF_ROLLOUTS: Final[dict[RolloutState, str]] = {
+ENDS_OF_ROLLOUTS: Final[dict[RolloutOutcome, str]] = {
     "held": "succeeded",
     "back": "rolled_back",
     "stuck": "stuck",
+    "failed": "failed",
 }
 """The results of deployments with ``--atomic``, by the state of the rollout."""
 
@@ -74,8 +75,8 @@ class ChangeCounts:
                     had_ended = old and old.update_status and old.update_status.state == end
                     if not had_ended:
                         self.updates[end] += 1
-                case Stack(rollout=Rollout(state=result)) if result in ENDS_OF_ROLLOUTS:
-                    had_ended = old and old.rollout and old.rollout.state == result
+                case Stack(rollout=Rollout(outcome=result)) if result in ENDS_OF_ROLLOUTS:
+                    had_ended = old and old.rollout and old.rollout.outcome == result
                     if not had_ended:
                         self.rollouts[ENDS_OF_ROLLOUTS[result]] += 1
                 case StackRevision() if old is None:

@@ -1,4 +1,4 @@
-"""Stacks, their revisions, and the rollout of atomic deployments.
+"""Stacks, their revisions, and the rollout of their deployments.
 
 A label on services, networks, secrets and configs says to which stack they belong, as with Docker's
 clients. A deployment through the API extension ``/stacks`` also stores a revision, so that a
@@ -26,7 +26,13 @@ from cluster.model.spec_struct import ObjectStruct
 from cluster.model.units import SECOND_NS, DurationNs, Timestamp
 from cluster.model.volumes.backup_pin import DataRollback
 from stack.engine_api.deployment_inputs import DeploymentInputs
-from stack.engine_api.rollout_rules import UNDECIDED, RolloutFailure, RolloutState
+from stack.engine_api.rollout_rules import (
+    UNDECIDED,
+    OnFailure,
+    RolloutFailure,
+    RolloutOutcome,
+    RolloutState,
+)
 from stack.engine_api.well_known import NAMESPACE_LABEL
 
 KEPT_REVISIONS: Final = 10
@@ -53,10 +59,10 @@ class Lease(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 
 class Rollout(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """The state of an atomic deployment.
+    """The state of a deployment; `cluster.commands.deployments.rollouts` carries it out.
 
-    If it fails, all services return to the revision `former`. If that is 0, there was none, and the
-    objects of the deployment are removed. `began_at` is when the present state began,
+    `former` is the revision to which it returns after a failure, 0 if there was none.
+    `began_at` is when the present state began,
     `steady_since` when all services had started (0 if not), or when it succeeded. `failure`,
     `reason` and `task_id` describe a failure. The `surplus_` objects are no longer in the stack's
     files, and are removed after success. `is_unreported` is set from a failure until a command has
@@ -80,6 +86,18 @@ class Rollout(ObjectStruct, frozen=True, kw_only=True, gc=False):
     surplus_services: tuple[ServiceId, ...] = ()
     surplus_networks: tuple[NetworkId, ...] = ()
     is_unreported: bool = False
+    on_failure: OnFailure = "atomic"
+    services: tuple[str, ...] = ()  # the names of those that are judged; () for all
+    pausing: tuple[str, ...] = ()  # services whose files ask for ``failure_action: pause``
+    failing: tuple[str, ...] = ()  # services that had failed before the deployment
+    culprits: tuple[str, ...] = ()  # services that have made it fail
+    kept: tuple[str, ...] = ()  # services that do not go back, because of their data
+    is_left: bool = False  # the stack does not return to `former`
+
+    @property
+    def outcome(self) -> RolloutOutcome:
+        """Its state for users; release 0.7.0 could not read a stored state "failed"."""
+        return "failed" if self.state == "stuck" and self.is_left else self.state
 
     @property
     def has_failed_unreported(self) -> bool:
@@ -139,7 +157,7 @@ class Stack(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="stack", tag_
     name: str
     revision: int = 0
     lease: Lease | None = None
-    rollout: Rollout | None = None  # the last atomic deployment
+    rollout: Rollout | None = None  # the last deployment
     data_rollback: DataRollback | None = None
     preview: Preview | None = None
     answered: tuple[str, ...] = ()  # the addresses of its domains that a task has ever served

@@ -63,11 +63,11 @@ class ServiceKeys:
         return [s.id for s in state.services if s.spec.mode_name in self.modes]
 
     def find(self, state: ClusterState, key: str) -> Service | None:
-        """Return the service of a key, None if it was removed, has another mode or a schedule."""
+        """Return the service of a key, None if it is gone, has another mode or is not to run."""
         service = state.service(ServiceId(key))
         if service is None or service.spec.mode_name not in self.modes:
             return None
-        return None if is_scheduled(state, service) else service
+        return None if service.is_skipped or is_scheduled(state, service) else service
 
 
 class SlotKeys(ServiceKeys, ABC):

@@ -189,7 +189,7 @@ def _is_satisfied(
     service = state.service_by_name(name)
     if service is None:
         return not dependency.required
-    if service.timetable is not None:  # nobody waits for the night
+    if service.timetable is not None or service.is_skipped:  # nobody waits for the night
         return True
     tasks = present_tasks(state, service)
     if _is_met(service, tasks, dependency.condition):

@@ -113,7 +113,7 @@ def _steps_ahead(task: Task) -> tuple[int, ...]:
 
 
 def _goes_back(state: ClusterState, service: Service) -> bool:
-    """Whether the service, or its stack after a failed atomic deployment, is rolled back."""
+    """Whether the service, or its stack after a failed deployment, is rolled back."""
     if is_rollback(service.update_status):
         return True
     stack = state.stack_by_name(stack_of(service.spec.labels))

@@ -56,6 +56,14 @@ PASSED_OVER: Final = frozenset(
         "Service.redirect_loops",  # the next leader asks again
         "Lease.last_request_id",  # these two matter only for the seconds of an election
         "Lease.last_response",
+        "Service.skipped_version",  # the job runs again, as after a rollback by hand
+        "Rollout.on_failure",  # these seven are stored only while no manager is older
+        "Rollout.services",
+        "Rollout.pausing",
+        "Rollout.failing",
+        "Rollout.culprits",
+        "Rollout.kept",
+        "Rollout.is_left",
         "StackRevision.inputs",  # the stack's next deployment sends them again
         "TaskStatus.killed_after_ns",  # only a warning depends on it
         "TaskStatus.reason",  # without these four, the task shows the text of its error

@@ -37,6 +37,12 @@ def has_reached(state: ClusterState, release: str) -> bool:
     return not is_older(reached_release(state), release)
 
 
+def has_older_manager(state: ClusterState, release: str) -> bool:
+    """Return whether a manager runs an older release than this one, and so may come to lead."""
+    managers = (node for node in state.nodes.each("manager", "") if node.description)
+    return any(is_older(release_of(node.stackd_version), release) for node in managers)
+
+
 def reached_release(state: ClusterState) -> str:
     """Return the release that all nodes have reached, at least the oldest one that is admitted."""
     stored = state.cluster.reached_release if state.cluster is not None else ""
@@ -64,9 +70,7 @@ def with_reached_release(state: ClusterState) -> Cluster | None:
         return None
     reached = reached_release(state)
     of_all = min(state.nodes.index("release"), key=rank, default=reached)
-    managers = (one for one in state.nodes.each("manager", "") if one.description)
-    is_going_back = any(is_older(release_of(one.stackd_version), reached) for one in managers)
-    lowest = OLDEST_RELEASE if is_going_back else reached
+    lowest = OLDEST_RELEASE if has_older_manager(state, reached) else reached
     settled = max(of_all, lowest, key=rank)
     return None if settled == reached else replace(cluster, reached_release=settled)
 

@@ -4,11 +4,20 @@ Rolling updates and deployments insist only on a domain that has answered before
 """
 
 import hashlib
+from typing import NamedTuple
 
 from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
 from cluster.store.state import ClusterState
-from stack.engine_api.rollout_rules import DomainFacts, domain_facts
+from stack.engine_api.extensions import routes_of
+
+
+class DomainFacts(NamedTuple):
+    """A domain that leads to a port of a service."""
+
+    address: str
+    port: int
+    has_answered: bool  # at any time, also on another port
 
 
 def domains_of(state: ClusterState, service: Service) -> tuple[DomainFacts, ...]:
@@ -17,7 +26,12 @@ def domains_of(state: ClusterState, service: Service) -> tuple[DomainFacts, ...]
     name = service.spec.name
     ports = stack.backends.get(name, ()) if stack else ()
     of_backend = tuple(DomainFacts(name, port, has_answered=True) for port in ports)
-    return domain_facts(service.spec.labels, stack.answered if stack else ()) or of_backend
+    answered = stack.answered if stack else ()
+    routes = (route for route in routes_of(service.spec.labels) if route.port)
+    own = tuple(
+        DomainFacts(route.address, route.port, route.address in answered) for route in routes
+    )
+    return own or of_backend
 
 
 def looping_domains(state: ClusterState, service: Service) -> tuple[str, ...]:

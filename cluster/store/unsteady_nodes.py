@@ -1,6 +1,6 @@
 """Reads from the state which paths between nodes are bad, and which nodes keep losing contact.
 
-The doctor and the problems of services (`cluster.orchestrator.service_problems`) both say it in
+The doctor and the problems of services (`cluster.conditions.faults`) both say it in
 these words.
 """
 

@@ -7,7 +7,7 @@ from typing import Final
 from stack.console.command_context import print_warnings
 from stack.console.terminal import show_progress
 from stack.deploy.options import WaitOptions
-from stack.deploy.waiting.converge import converge, list_ended
+from stack.deploy.waiting.converge import converge
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Service
 from stack.engine_api.well_known import NAMESPACE_LABEL
@@ -72,7 +72,7 @@ class StoppedServices:
         ids = {one["ID"] for one in services}
         waiting = WaitOptions(timeout_s=timeout_s, stable_s=0)
         try:
-            converge(client, "", ids, list_ended(client, "", ids), waiting, lambda _: None)
+            converge(client, ids, waiting, lambda _: None)
         except StackError as error:
             print_warnings([f"the command has succeeded, but a service does not run yet: {error}"])
 

@@ -76,10 +76,11 @@ lock_options = option_group(
         "are no longer in the file.",
     ),
     click.option(
-        "--atomic",
-        is_flag=True,
-        help="If a service fails, roll back the whole stack (exit code 3). With --detach the "
-        "managers do so within --timeout, and 'stack wait' reports the result.",
+        "--atomic/--no-atomic",
+        default=None,
+        help="By default a failed update is rolled back (exit code 3), except for new images that "
+        "have used their data. --atomic rolls back all services, also at --timeout, and removes a "
+        "failed first deployment. --no-atomic rolls nothing back.",
     ),
     click.option(
         "--no-backup",

@@ -10,22 +10,20 @@ the stack before the lease was granted, so the comparison is repeated under it.
 
 The managers apply all changes in one step or none.
 
-With `atomic` the managers watch the deployment and roll all services back if one fails, whether or
-not this process lives to see it.  Without it the client judges by the same rules
-(`stack.engine_api.rollout_rules`) and leaves a failed deployment as it is, except for what
-`domain_rollback` undoes.
+The leader watches the deployment, and completes it or rolls it back, whether or not this process
+lives to see it.
 
 Volumes are backed up under the lease, before anything is changed (`volume_backups`).
 
 With `prune`, objects that the files no longer name are removed last, once all services run.  A
 pruned service whose published port a new service takes keeps the port until then. If the two cannot
-run side by side, or nobody waits, the managers remove the old service in the same step as the
+run side by side, the managers remove the old service in the same step as the
 changes. They do the same with a service whose storage another service takes over, and without
 `prune` they refuse such a deployment.
 """
 
 import contextlib
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from typing import Protocol
 
 import msgspec
@@ -63,23 +61,19 @@ from stack.deploy.poller import Poller
 from stack.deploy.project_losses import project_losses
 from stack.deploy.stopping.removal import Removal
 from stack.deploy.trial import pruning_warnings, try_steps
-from stack.deploy.waiting.converge import converge, list_ended
-from stack.deploy.waiting.deployment_status import pending_rollout
-from stack.deploy.waiting.domain_rollback import roll_back_silent_services
+from stack.deploy.waiting.converge import Mark, converge, mark_now, nanoseconds
 from stack.deploy.waiting.failure_details import failure_events
-from stack.deploy.waiting.progress import update_state
 from stack.deploy.waiting.proxy_delivery import specs_of, wait_for_routes
-from stack.deploy.waiting.rollout import follow_rollout
+from stack.deploy.waiting.rollout import RolloutWatch
 from stack.deploy.waiting.way_back import add_way_back
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.losses import NO_CONSENT
-from stack.engine_api.rollout_rules import AS_ROLLED_BACK, PRUNED
+from stack.engine_api.rollout_rules import AS_ROLLED_BACK, PRUNED, UNDECIDED
 from stack.errors import (
     EngineError,
     NotConverged,
     OutOfSequence,
-    RolledBack,
     StackError,
 )
 from stack.translate.object_names import stack_label
@@ -161,7 +155,8 @@ class Deployment:
         self._wanted = described  # with pinned images, once it has been compared
         self._waiting = None if options.waiting.is_detached else options.waiting
         self._prunes = options.plan.prune if options.plan is not None else options.stack.prune
-        self._managers_prune = options.stack.atomic and self._prunes  # once the rest has succeeded
+        self._is_watched = False  # by the leader, which then prunes once the rest has succeeded
+        self._mark: Mark | None = None  # from before the changes
         self._service_ids: Collection[str] = ()  # of the described services, once they are applied
         self._has_backup = False  # of the data that the steps may change
 
@@ -181,12 +176,11 @@ class Deployment:
         if self._is_unchanged(found) and not has_other_work:
             self._wait_for_unchanged(found, lease_token="")
             self._wait_for_routes(found)
-            if found.removals:
-                with self._lock() as lease:
-                    self._remove_surplus(lease, found)
             if self._client.consent != NO_CONSENT:  # without it, the comparison has refused them
                 self._settle_first_starts()
             return
+        ids = [service["ID"] for service in found.observed.services.values()]
+        self._mark = mark_now(self._client, ids)  # a manager that cannot judge fails here
         if self._waiting is not None:
             pull_new_images(self._client, found.steps, self._logins(), self._waiting.timeout_s)
         with self._lock() as lease:
@@ -226,7 +220,7 @@ class Deployment:
             if not self._has_backup:
                 self._back_up(lease, found)
             found = self._deploy(lease, found)
-        if self._waiting is not None or not self._managers_prune:
+        if self._waiting is not None or not self._is_watched:
             self._remove_surplus(lease, found)
 
     def _copy_data(self, lease: StackLease, found: Comparison) -> Comparison:
@@ -297,12 +291,11 @@ class Deployment:
         )
 
     def _is_unchanged(self, found: Comparison) -> bool:
-        """Whether nothing has to be sent; managers that prune need the list of surplus objects."""
+        """Whether nothing has to be sent; the managers need the list of surplus objects."""
         has_surplus = any(step.kind in _PRUNED_AT_ONCE for step in found.removals)
-        needs_pruning = has_surplus and self._managers_prune
         needs_volumes = bool(found.observed.unfilled or self._described.take_overs)
         is_same = all(step.action == "keep" for step in found.steps)
-        return is_same and not needs_pruning and not needs_volumes
+        return is_same and not has_surplus and not needs_volumes
 
     def _lock(self) -> StackLease:
         """Acquire the stack's lease, and switch to a poller that renews it."""
@@ -328,16 +321,19 @@ class Deployment:
         pruned = pruning_warnings(self._client, self._described, found.removals)
         for warning in (*found.observed.other_volumes, *pruned):
             self._notify(WarningEvent(message=warning))
-        was_undone = "rollback_completed" in map(update_state, found.observed.services.values())
         shown = self._shown_stack()
-        self._accept_rollback(shown, lease_token, may_save=was_undone)  # the files ask for this
+        self._accept_rollback(shown, lease_token, ends_rollout=True)  # the files ask for this
         self._renew_inputs(shown, found, lease_token)
         self._name_profile_images(lease_token)
         if self._waiting is None:
             return
-        revision = pending_rollout(self._client, self._wanted.name)
-        with noting_way_back_with_data(self._client, self._wanted.name):
-            self._wait(applied, self._list_ended(), revision=revision, is_new=False)
+        waiting = msgspec.structs.replace(self._waiting, stable_s=0.0)
+        with self._explaining_failures(applied):
+            if shown.get("Rollout", {}).get("State") in UNDECIDED:
+                mark = mark_now(self._client, applied.service_ids)
+                self._watch(0).join(applied.service_ids, waiting, mark)
+            else:
+                self._converge(applied, waiting, None)
 
     def _shown_stack(self) -> Json:
         """Return the stack as the managers show it; {} if they do not."""
@@ -365,18 +361,17 @@ class Deployment:
                 request = {"Lease": lease_token, "Author": author(), "ProfileImages": images}
                 self._client.deploy_stack(name, request)
 
-    def _accept_rollback(self, shown: Json, lease_token: str, *, may_save: bool) -> None:
+    def _accept_rollback(self, shown: Json, lease_token: str, *, ends_rollout: bool) -> None:
         """Tell the managers that the user knows of a rollback, so that the doctor does not warn.
 
-        With `may_save`, a state that differs from the newest revision becomes a revision in any
-        case, so that `stack wait` stops reporting the rollback of a service.
+        With `ends_rollout`, `stack wait` and `stack status` stop reporting the failure too.
         """
-        name = self._wanted.name
-        with contextlib.suppress(StackError):  # another deployment
-            is_unreported = shown.get("HasUnreportedRollback") and shown["Services"]
-            if is_unreported or (may_save and shown.get("HasDrifted")):
-                about = {"Author": author(), "Message": AS_ROLLED_BACK}
-                self._client.deploy_stack(name, {"Lease": lease_token, **about})
+        has_failed = shown.get("Rollout", {}).get("State", "held") not in (*UNDECIDED, "held")
+        ends_rollout &= has_failed
+        if shown.get("Services") and (ends_rollout or shown.get("HasUnreportedRollback")):
+            request = {"Lease": lease_token, "Author": author(), "Message": AS_ROLLED_BACK}
+            with contextlib.suppress(StackError):  # another deployment
+                self._client.deploy_stack(shown["Name"], {**request, "EndRollout": ends_rollout})
 
     def _deploy(self, lease: StackLease, found: Comparison) -> Comparison:
         """Send the changes and wait for them; return the comparison that they were made from."""
@@ -384,24 +379,19 @@ class Deployment:
         record_former_paths(self._client, self._described)
         if found.observed.unfilled or self._described.take_overs:
             self._make_volumes(lease, found)
-        seen = self._list_ended() if self._waiting is not None else frozenset()
         try:
             applied, found = self._apply(lease, found)
             self._service_ids = applied.service_ids
             record_paths(self._client, self._described)
-            is_new = any(
-                step.action == "create" or (step.action == "update" and step.kind == "service")
-                for step in found.steps
-            )
-            revision = applied.revision if applied.is_watched else 0
-            with noting_way_back_with_data(self._client, self._wanted.name):
-                self._wait(applied, seen, revision=revision, is_new=is_new)
+            self._is_watched = applied.is_watched
+            if self._waiting is not None:
+                with self._explaining_failures(applied):
+                    self._wait(applied, self._waiting)
         except StackError as error:
             self._add_all_refusals(found, error)
             self._add_removal_advice(found.observed, error)
             if isinstance(error, NotConverged):
-                was_undone = isinstance(error, RolledBack) and not self._options.stack.atomic
-                self._accept_rollback(self._shown_stack(), lease.token, may_save=was_undone)
+                self._accept_rollback(self._shown_stack(), lease.token, ends_rollout=False)
             raise
         return found
 
@@ -448,16 +438,14 @@ class Deployment:
         An outgoing service keeps its published port until its successor runs. Any other service
         whose port or storage is needed is removed in the same step.
         """
-        is_pruned_after_success = self._waiting is not None or self._managers_prune
-        outgoing: frozenset[str] = frozenset()
-        if is_pruned_after_success:
-            outgoing = outgoing_services(found.steps, found.removals)
+        outgoing = outgoing_services(found.steps, found.removals)
         removed_now = services_to_remove_first(found.steps, found.removals) - outgoing
         removed_later = [step for step in found.removals if step.object_id not in removed_now]
+        watch = self._watch_request(found.steps, removed_later)
         about = {
             "Lease": lease.token,
             "Author": author(),
-            "Atomic": self._watch_request(removed_later),
+            "Atomic" if self._options.stack.atomic else "Watch": watch,
             "Remove": sorted(removed_now),
             **named_services(self._wanted, prune=self._prunes),
         }
@@ -472,71 +460,54 @@ class Deployment:
         logins = self._logins()
         return apply(self._client, name, found.steps, self._notify, logins, about)
 
-    def _watch_request(self, removals: Sequence[Step]) -> Json | None:
-        """Return what the managers need to watch the deployment, None if they do not."""
+    def _watch_request(self, steps: Sequence[Step], removals: Sequence[Step]) -> Json:
+        """Return what the leader needs to watch the deployment."""
         waiting = self._options.waiting
-        if not self._options.stack.atomic:
-            return None
+        starts_tasks = any(step.kind == "service" and step.action != "keep" for step in steps)
+        specs = self._wanted.services
+        actions = {s["Name"]: (s.get("UpdateConfig") or {}).get("FailureAction") for s in specs}
         watch: Json = {
-            "Timeout": int(waiting.timeout_s * 1e9),
-            "Stable": int(waiting.stable_s * 1e9),
+            "Timeout": nanoseconds(waiting.timeout_s),
+            "Stable": nanoseconds(waiting.stable_s) if starts_tasks else 0,
+            "OnFailure": self._options.stack.on_failure,
+            "Services": [] if self._options.stack.atomic else list(actions),
+            "Pausing": [name for name, action in actions.items() if action == "pause"],
         }
-        if self._managers_prune:
-            for kind in _PRUNED_AT_ONCE:
-                ids = [one.object_id for one in removals if one.kind == kind]
-                watch[f"Prune{kind.capitalize()}s"] = ids
+        for kind in _PRUNED_AT_ONCE:
+            ids = [step.object_id for step in removals if step.kind == kind]
+            watch[f"Prune{kind.capitalize()}s"] = ids
         return watch
-
-    def _list_ended(self) -> frozenset[str]:
-        return list_ended(self._client, self._wanted.name)
 
     def _logins(self) -> dict[str, str]:
         return self._options.images.logins(self._described.services)
 
-    def _wait(
-        self, applied: Applied, seen: Collection[str], *, revision: int, is_new: bool
-    ) -> None:
-        """Wait for services, or for the revision that the managers watch, if there is one.
+    def _wait(self, applied: Applied, waiting: WaitOptions) -> None:
+        """Follow the leader's watch; it has none while the managers have mixed releases."""
+        if applied.is_watched:
+            self._watch(applied.revision).follow(applied.service_ids, waiting.timeout_s)
+        else:
+            self._converge(applied, waiting, self._mark and self._mark._replace(began=0))
 
-        `seen` is what had ended before the deployment. Only services that are new or updated
-        (`is_new`) must stay running for a while.
-        """
-        waiting = self._waiting
-        name = self._wanted.name
-        if waiting is None:
-            return
-        if revision:
-            do_domains_answer = follow_rollout(
-                self._client, name, revision, seen, self._notify, self._poller
-            )
-            if do_domains_answer:
-                return
-        if revision or not is_new:
-            waiting = msgspec.structs.replace(waiting, stable_s=0.0)
-        try:
-            converge(
-                self._client,
-                name,
-                applied.service_ids,
-                seen,
-                waiting,
-                self._notify,
-                self._poller,
-                needs_all_domains=True,
-            )
-        except NotConverged as error:
-            for event in failure_events(self._client, error.failed):
-                self._notify(event)
-            roll_back_silent_services(
-                self._client,
-                error,
-                applied.changed_ids,
-                waiting.timeout_s,
-                self._notify,
-                self._poller,
-            )
-            add_way_back(error, self._client, name, applied.changed_ids)
-            raise
+    def _watch(self, revision: int) -> RolloutWatch:
+        return RolloutWatch(self._client, self._wanted.name, revision, self._notify, self._poller)
+
+    def _converge(self, applied: Applied, waiting: WaitOptions, mark: Mark | None) -> None:
+        ids = applied.service_ids
+        converge(
+            self._client, ids, waiting, self._notify, self._poller, mark=mark, is_deployment=True
+        )
+
+    @contextlib.contextmanager
+    def _explaining_failures(self, applied: Applied) -> Iterator[None]:
+        """Show the task that a wait has failed for, and add the ways back to its error."""
+        with noting_way_back_with_data(self._client, self._wanted.name):
+            try:
+                yield
+            except NotConverged as error:
+                for event in failure_events(self._client, error.task_id, str(error)):
+                    self._notify(event)
+                add_way_back(error, self._client, self._wanted.name, applied.changed_ids)
+                raise
 
     def _wait_for_routes(self, found: Comparison) -> None:
         """Wait for the reverse proxy if the stack has domains, or had them when it was `found`."""

@@ -8,16 +8,13 @@ from typing import Final, Literal
 
 import msgspec
 
+from stack.engine_api.conditions import Phase, StartWait
 from stack.engine_api.project_files import shown_path
 from stack.engine_api.task_errors import explain
 from stack.engine_api.wording import format_size, name_some
 
 Action = Literal["create", "update", "keep", "remove"]
 Kind = Literal["network", "secret", "config", "service"]
-Phase = Literal[
-    "waiting", "starting", "updating", "running", "completed", "rolling back", "stopped", "failed"
-]
-Wait = Literal["", "old task", "next try"]
 Result = Literal[
     "accepted", "converged", "failed", "wrong", "rolled back", "unschedulable", "timed out"
 ]
@@ -91,7 +88,7 @@ class ServiceEvent(Event, frozen=True, kw_only=True, tag="service"):
     is_job: bool = False
     reason: str = ""
     former: int = 0
-    waits_for: Wait = ""
+    waits_for: StartWait = ""
     wait_s: float = 0
 
 

@@ -32,6 +32,11 @@ Filters = Mapping[str, str | Sequence[str]]
 _BLOB_TIMEOUT_S = 60.0
 """A manager that sends nothing of a blob for so long has stalled."""
 
+CANNOT_JUDGE: Final = (
+    "this command needs a manager of release 0.8.0 or later, which judges whether services run:"
+    " run `stack cluster upgrade`, or use the client of the server's release"
+)
+
 _INSTEAD_OF_SWARM: Final = (
     "For a Docker Swarm there, use `docker stack deploy` and Docker's other commands. To move its"
     ' stacks to Stackyard, use `stack import`: see "Coming from Docker Swarm" in the'
@@ -56,9 +61,19 @@ class EngineClient(Connection):
 
     # services and tasks
 
-    def services(self, filters: Filters | None = None, *, status: bool = False) -> list[Service]:
-        """List services; with `status` they have counts of tasks."""
-        return self._list("/services", filters, status="true" if status else None)
+    def services(
+        self, filters: Filters | None = None, *, status: bool = False, conditions: bool = False
+    ) -> list[Service]:
+        """List services; with `status` they have counts of tasks, and so for `conditions`."""
+        flags = {"status": status, "conditions": conditions}
+        return self._list("/services", filters, **{key: "true" for key in flags if flags[key]})
+
+    def judge_wait(self, query: Json) -> Json:
+        """Return the conditions of some services, and the verdict of a wait for them."""
+        try:
+            return self.request("GET", "/stackyard/wait", query)
+        except NotFound as error:
+            raise NotFound(error.status, CANNOT_JUDGE) from None
 
     def service(self, name: str) -> Service:
         return self.request("GET", f"/services/{quote(name, safe='')}")
@@ -79,13 +94,15 @@ class EngineClient(Connection):
         login: str = "",
         *,
         rollback: str | None = None,
+        timeout_s: int | None = None,
     ) -> list[str]:
         """Replace a service's spec, or with `rollback` "previous" restore the previous one.
 
         Returns the server's warnings.  Without `login` the service keeps its registry login.
+        After `timeout_s` the leader applies the failure action if a domain does not answer.
         """
         path = f"/services/{quote(service_id, safe='')}/update"
-        query = {"version": version, "rollback": rollback}
+        query = {"version": version, "rollback": rollback, "timeout": timeout_s}
         return _warnings(self.request("POST", path, query, spec, _login_header(login)))
 
     def remove_service(self, name: str) -> None:
@@ -269,6 +286,10 @@ class EngineClient(Connection):
     def stack(self, stack: str) -> Json:
         """Return a stack: its revision, services, lease and last rollout."""
         return self._of_stack("GET", stack)
+
+    def stack_rollout(self, stack: str) -> Json:
+        """Return the last rollout of a stack, and the conditions of its services."""
+        return self._of_stack("GET", stack, "/rollout")
 
     def stack_images(self, stack: str, data_from: str = "") -> Json:
         """Return a stack's Databases, DataImages and ProfileImages."""

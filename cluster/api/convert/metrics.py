@@ -55,7 +55,7 @@ def cluster_metrics(
             continue
         page.add(of_managers.REVISION, stack.revision, stack.name)
         if stack.rollout is not None:
-            page.add(of_managers.ROLLOUT_STATE, 1, stack.name, stack.rollout.state)
+            page.add(of_managers.ROLLOUT_STATE, 1, stack.name, stack.rollout.outcome)
     return page.text()
 
 

@@ -6,9 +6,11 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from cluster.api.convert.conditions import problem_json
 from cluster.api.convert.networks import virtual_ip_json
 from cluster.api.convert.objects import common_members, rfc3339
 from cluster.commands.limited_ports import as_shown, as_written
+from cluster.conditions.condition import problem_of
 from cluster.locality.update_order import starts_first_by_default
 from cluster.model.ids import NodeId
 from cluster.model.services.service import (
@@ -25,11 +27,10 @@ from cluster.model.tasks.task import Task
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.orchestrator.restart_policy import policy_of
-from cluster.orchestrator.service_problems import service_problem
 from cluster.orchestrator.update_failures import ended_for_good
 from cluster.store.state import ClusterState
+from stack.engine_api.conditions import FAULTS
 from stack.engine_api.extensions import port_settings_of
-from stack.engine_api.redaction import redacted
 from stack.engine_api.well_known import MAY_COMPLETE_LABEL, WRITTEN_PORTS_LABEL
 
 
@@ -78,14 +79,9 @@ def service_status_json(
 ) -> dict[str, Any]:
     """Return the counts of `service_status`, and the service's `Problem` if it has one."""
     shown: dict[str, Any] = service_status(service, state.tasks_of_service(service.id), down_nodes)
-    if problem := service_problem(state, service, now):
-        shown["Problem"] = {
-            "Kind": problem.kind,
-            "Severity": problem.severity,
-            "Summary": problem.summary,
-            "Cause": redacted(problem.cause),
-            "Remedy": problem.remedy,
-        }
+    reason = problem_of(state, service, now)
+    if reason is not None and reason.code in FAULTS:
+        shown["Problem"] = problem_json(reason)
     return shown
 
 
@@ -107,6 +103,10 @@ def service_status(
         active = [task for task in tasks if task.is_active and task.node_id not in down_nodes]
         count = sum(task.status.state is TaskState.RUNNING for task in active)
         return {"RunningTasks": count, "DesiredTasks": len(active), "CompletedTasks": 0}
+    if service.is_skipped:
+        done = service.spec.total_completions if service.spec.is_job else service.spec.replicas
+        desired = 0 if service.spec.is_global else done
+        return {"RunningTasks": 0, "DesiredTasks": desired, "CompletedTasks": max(done, 1)}
     running = set()
     wanted = set()
     completed = set()

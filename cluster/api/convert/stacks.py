@@ -31,7 +31,7 @@ def stack_json(
     """Return a stack: its present revision, the names of its services, and its lease.
 
     `HasDrifted` is set if its services differ from the revision, and `HasUnreportedRollback` while
-    the doctor warns of a rollback. `Rollout` is the last atomic deployment with its result.
+    the doctor warns of a rollback. `Rollout` is the last deployment with its result.
     """
     stack = state.stack_by_name(name)
     shown: dict[str, Any] = {
@@ -44,7 +44,7 @@ def stack_json(
     if has_unreported_rollback(state, name):
         shown["HasUnreportedRollback"] = True
     if stack is not None and stack.rollout is not None:
-        shown["Rollout"] = _rollout_json(stack.rollout)
+        shown["Rollout"] = rollout_json(stack.rollout)
     if preview := preview_json(state, name):
         shown["Preview"] = preview
     if lease := held_lease(stack, now):
@@ -219,14 +219,19 @@ def _variables(spec: ServiceSpec) -> dict[str, str]:
     return dict(one.partition("=")[::2] for one in spec.task_template.container.env)
 
 
-def _rollout_json(rollout: Rollout) -> dict[str, Any]:
+def rollout_json(rollout: Rollout) -> dict[str, Any]:
+    """Return the state of a deployment, and why it has failed if it has."""
     shown: dict[str, Any] = {
         "Revision": rollout.revision,
         "Former": rollout.former,
-        "State": rollout.state,
+        "State": rollout.outcome,
+        "OnFailure": rollout.on_failure,
+        "Stable": rollout.stable_ns,
         "Author": rollout.author,
         "Since": rfc3339(rollout.began_at),
     }
+    if rollout.revision == rollout.former and len(rollout.services) == 1:
+        shown["Service"] = rollout.services[0]  # only this one was updated
     if rollout.is_pending:
         shown["Until"] = rfc3339(after(rollout.began_at, rollout.timeout_ns))
     if rollout.failure:
@@ -234,5 +239,8 @@ def _rollout_json(rollout: Rollout) -> dict[str, Any]:
             "Failure": rollout.failure,
             "Reason": rollout.reason,
             "Task": rollout.task_id,
+            "Culprits": list(rollout.culprits),
+            "Kept": list(rollout.kept),
+            "IsLeft": rollout.is_left,
         }
     return shown

@@ -46,7 +46,9 @@ class _Deployment(SpecStruct, frozen=True, kw_only=True, gc=False):
     author: str = ""
     lease: str = ""
     end_lease: bool = False
+    end_rollout: bool = False
     atomic: Watch | None = None
+    watch: Watch | None = None  # a leader of 0.7.0 passes over this one, and rolls nothing back
     preview: WantedPreview | None = None
 
 
@@ -93,8 +95,8 @@ def decode_deployment(body: bytes, version: ApiVersion) -> Deployment:
             raise InvalidArgument(
                 f"Networks[{number}]: create local networks in a separate request"
             )
-    if wanted.atomic is not None:
-        _check_watch(wanted.atomic)
+    if watch := wanted.atomic or wanted.watch:
+        _check_watch(watch, "Atomic" if wanted.atomic else "Watch")
     if wanted.inputs is not None and wanted.inputs != wanted.inputs.within_limit():
         raise InvalidArgument(f"Inputs: all names may have {MAX_INPUTS_LENGTH} characters at most")
     return Deployment(
@@ -114,7 +116,8 @@ def decode_deployment(body: bytes, version: ApiVersion) -> Deployment:
         author=wanted.author,
         lease=wanted.lease,
         ends_lease=wanted.end_lease,
-        atomic=wanted.atomic,
+        ends_rollout=wanted.end_rollout,
+        watch=watch,
         preview=wanted.preview,
     )
 
@@ -130,8 +133,8 @@ def _checked_images(images: tuple[str, ...] | None) -> tuple[str, ...] | None:
     return images
 
 
-def _check_watch(wanted: Watch) -> None:
+def _check_watch(wanted: Watch, place: str) -> None:
     for name, value in (("Timeout", wanted.timeout), ("Stable", wanted.stable)):
         if not 0 <= value <= LONGEST_ROLLOUT_S * SECOND_NS:
             problem = f"{value} ns is not from 0 to {LONGEST_ROLLOUT_S} s"
-            raise InvalidArgument(f"Atomic.{name}: {problem}")
+            raise InvalidArgument(f"{place}.{name}: {problem}")

@@ -8,6 +8,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from cluster.api.context import RequestContext
+from cluster.api.convert.conditions import condition_json
 from cluster.api.convert.services import down_nodes, service_json, service_status_json
 from cluster.api.error_response import empty_response, json_response, raw_json_response
 from cluster.api.filters import Filters
@@ -15,24 +16,28 @@ from cluster.api.json_cache import json_list, with_members
 from cluster.api.log_stream import stream_logs
 from cluster.api.payloads.services import decode_login, decode_service_spec, without_newer_members
 from cluster.api.payloads.swap import SWAP_SINCE
-from cluster.api.query import object_version, strict_flag, wants_rollback
+from cluster.api.query import object_version, read_number, strict_flag, wants_rollback
 from cluster.api.request import ApiRequest
 from cluster.api.routing import Routes, computed
 from cluster.commands import services
 from cluster.commands.deployments.previews import check_not_from_stack_file, expiry_warnings
+from cluster.commands.deployments.rollouts import watch_update
 from cluster.commands.images.database_images import with_kept_image
 from cluster.commands.images.image_scope import pinned
 from cluster.commands.lookup import find_service
 from cluster.commands.path_choice import Reports, choose_nodes, with_new_paths
 from cluster.commands.service_validation import validate_service_spec
+from cluster.conditions.condition import condition_of
 from cluster.engine.api_version import ApiVersion
 from cluster.errors import InvalidArgument
 from cluster.model.messages.logs import LogSelection
 from cluster.model.messages.node_paths import PathsOrder
 from cluster.model.services.service import Service, ServiceSpec
 from cluster.model.spec_struct import kept
+from cluster.model.units import SECOND_NS
 from cluster.store.service_domains import domains_of
 from cluster.store.transaction import Transaction
+from stack.engine_api.rollout_rules import LONGEST_ROLLOUT_S
 from stack.engine_api.well_known import IMAGE_LABEL, REGISTRY_AUTH_HEADER
 
 ROUTES = Routes()
@@ -46,11 +51,12 @@ _DOCKER_CLIENT = "Docker-Client/"
 @ROUTES.add("GET", "/services", tokens="stack", dashboard="look", is_plain=True)
 @computed
 def list_services(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """List the services that match the filters, with counts of tasks if requested."""
+    """List the services that match the filters, with counts and conditions if requested."""
     state = api.state
     filters = Filters.parse(request.query.get("filters"), _FILTERS)
     filters.check("mode", _MODES, ", ".join(_MODES))
     shows_status = strict_flag(request.query, "status") and request.version >= _STATUS_SINCE
+    shows_conditions = strict_flag(request.query, "conditions")
     down = down_nodes(state)
     shown = []
     for service in state.services:
@@ -63,6 +69,9 @@ def list_services(api: RequestContext, request: ApiRequest) -> web.StreamRespons
             answered = [one.address for one in domains_of(state, service) if one.has_answered]
             if answered:
                 encoded = with_members(encoded, {"AnsweredDomains": msgspec.json.encode(answered)})
+        if shows_conditions:
+            condition = condition_json(state, condition_of(state, service, api.clock.now()))
+            encoded = with_members(encoded, {"Condition": msgspec.json.encode(condition)})
         shown.append(encoded)
     return raw_json_response(json_list(shown))
 
@@ -107,11 +116,23 @@ def _update_action(query: Mapping[str, str]) -> str:
 
 @ROUTES.add("POST", "/services/{id}/update", audit=_update_action, tokens="stack", dashboard="act")
 async def change_service(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Update a service's spec, or restore the previous one."""
+    """Update a service's spec, or restore the previous one.
+
+    With ``timeout`` in seconds, the leader watches the update if it may have to undo it then.
+    """
     store = api.leased_store(request)
     version = object_version(request.query, "service")
     change = await _requested_change(api, request, version)
-    accepted = await store.update(change)
+    text = request.query.get("timeout", "0")
+    timeout_s = read_number("timeout", text, "seconds", high=LONGEST_ROLLOUT_S)
+
+    def change_and_watch(tx: Transaction) -> services.Accepted:
+        accepted = change(tx)
+        if timeout_s:
+            watch_update(tx, find_service(tx.state, accepted.service_id), timeout_s * SECOND_NS)
+        return accepted
+
+    accepted = await store.update(change_and_watch)
     return json_response({"Warnings": accepted.warnings or None})
 
 

@@ -327,17 +327,15 @@ def _check_named(api: RequestContext, wanted: Deployment) -> None:
     for service in wanted.services:
         if service.service_id:
             find_service(api.state, service.service_id)
-    atomic = wanted.atomic or Watch()
+    watch = wanted.watch or Watch()
     for place, texts in (
         ("Remove", wanted.giving_way),
         ("Outgoing", wanted.outgoing),
-        ("Atomic.PruneServices", atomic.prune_services),
+        ("Atomic.PruneServices", watch.prune_services),
     ):
         for found in find_each(find_service, api.state, texts, place):
             api.check_own("service", found.spec.name, found.spec.labels)
-    for network in find_each(
-        find_network, api.state, atomic.prune_networks, "Atomic.PruneNetworks"
-    ):
+    for network in find_each(find_network, api.state, watch.prune_networks, "Atomic.PruneNetworks"):
         api.check_own("network", network.spec.name, network.spec.labels)
 
 

@@ -1,7 +1,7 @@
 """Rolls a stack back to one of its revisions, in one transaction.
 
 `stack_revisions` records the revisions, and `removed_stacks` keeps those of a removed stack.
-`rollouts` returns to a revision when an atomic deployment of `stacks` has failed.
+`rollouts` returns to a revision when a deployment of `stacks` has failed.
 """
 
 from collections.abc import Collection, Iterable, Mapping

@@ -1,7 +1,7 @@
 """Deploys a stack in one transaction.
 
 `services`, `networks` and `secrets_configs` change the single objects, `stack_revisions` records
-the result, and `rollouts` watches an atomic deployment until its end. `rollbacks` returns to an
+the result, and `rollouts` watches the deployment until its end. `rollbacks` returns to an
 earlier revision.
 """
 
@@ -39,6 +39,7 @@ from cluster.commands.stack_revisions import (
     stack_object,
 )
 from cluster.commands.storage.second_writers import second_writers, unnamed_services
+from cluster.conditions.condition import has_lost_node, is_failing
 from cluster.errors import ClusterError, FailedPrecondition, InvalidArgument, NotFound
 from cluster.model.ids import ConfigId, NetworkId, NewId, SecretId, ServiceId
 from cluster.model.images.registry_login import RegistryAuth
@@ -49,14 +50,14 @@ from cluster.model.spec_struct import ObjectStruct, SpecStruct
 from cluster.model.stack import Rollout, stack_of
 from cluster.model.tasks.volume_mounts import mounts_of
 from cluster.model.units import DurationNs
-from cluster.orchestrator.rollout_outcome import has_failed
 from cluster.store.backup_pins import data_rollback_of
 from cluster.store.encryption import encryption_warnings
+from cluster.store.reached_release import has_older_manager
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.backup_policy import ALL_VOLUMES, data_rollback_command
 from stack.engine_api.deployment_inputs import DeploymentInputs
-from stack.engine_api.rollout_rules import AFTER_FAILURE, PRUNED
+from stack.engine_api.rollout_rules import AFTER_FAILURE, PRUNED, OnFailure
 
 
 class WantedService(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -70,15 +71,19 @@ class WantedService(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 
 class Watch(SpecStruct, frozen=True, kw_only=True, gc=False):
-    """How long an atomic deployment may take, and how long all tasks must run then, in ns.
+    """How long a deployment may take, and how long all tasks must run then, in ns.
 
-    `prune_services` and `prune_networks` of the stack, by ID or name, are removed after that.
+    `prune_services` and `prune_networks` of the stack, by ID or name, are removed after that. The
+    other members are as in `Rollout`.
     """
 
     timeout: DurationNs = 0
     stable: DurationNs = 0
     prune_services: tuple[str, ...] = ()
     prune_networks: tuple[str, ...] = ()
+    on_failure: OnFailure = "atomic"
+    services: tuple[str, ...] = ()
+    pausing: tuple[str, ...] = ()
 
 
 class Deployment(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -115,7 +120,8 @@ class Deployment(ObjectStruct, frozen=True, kw_only=True, gc=False):
     author: str = ""
     lease: str = ""
     ends_lease: bool = False
-    atomic: Watch | None = None
+    ends_rollout: bool = False  # the files ask for what runs after a deployment that has failed
+    watch: Watch | None = None
     preview: WantedPreview | None = None
 
 
@@ -197,7 +203,8 @@ def deploy_stack(
     is_change = bool(adds or surplus != _Surplus() or giving_way)
     former = _record_as_found(tx, name, new_id) if is_change else 0
     message = wanted.message
-    if former and not message and _had_failed_before(tx, name, former, new_id):
+    failing = _failing_services(tx, name, former)
+    if failing and not message and not has_lost_node(before, services_of_stack(before, name)):
         message = AFTER_FAILURE.format(former)
     drop_services(tx, giving_way)
     made = create_objects(tx, name, wanted, new_id, attempt)
@@ -230,8 +237,8 @@ def deploy_stack(
     number = record_revision(
         tx, name, new_id, message=message, author=wanted.author, inputs=wanted.inputs
     )
-    watched = _rollout(tx, name, wanted, former, made, surplus) if is_change else None
-    if is_change:
+    watched = _rollout(tx, name, wanted, former, failing, made, surplus) if is_change else None
+    if is_change or wanted.ends_rollout:
         tx.update(replace(stack_object(tx, name, new_id), rollout=watched))
     _end_request(tx, name, wanted)
     return Deployed(
@@ -295,15 +302,17 @@ def _check_data_is_whole(state: ClusterState, name: str) -> None:
         ).naming_no_others()
 
 
-def _had_failed_before(tx: Transaction, name: str, revision: int, new_id: NewId) -> bool:
-    """Whether the stack has failed in the revision that a deployment finds.
+def _failing_services(tx: Transaction, name: str, revision: int) -> tuple[str, ...]:
+    """Return the services that have failed in the revision that a deployment finds.
 
     A revision to which the managers have just returned is known to run.
     """
-    last = stack_object(tx, name, new_id).rollout
+    stack = tx.state.stack_by_name(name)
+    last = stack.rollout if stack is not None else None
     if last is not None and last.state == "back" and last.revision + 1 == revision:
-        return False
-    return has_failed(tx.state, services_of_stack(tx.state, name))
+        return last.failing
+    services = services_of_stack(tx.state, name) if revision else ()
+    return tuple(service.spec.name for service in services if is_failing(tx.state, service, tx.now))
 
 
 def _deploy_service(
@@ -343,11 +352,11 @@ def _services_not_in_files(
 
 def _surplus(state: ClusterState, name: str, wanted: Deployment) -> _Surplus:
     """Return the objects to remove after success; all must belong to the stack."""
-    if wanted.atomic is None:
+    if wanted.watch is None:
         return _Surplus()
-    texts = wanted.atomic.prune_services
+    texts = wanted.watch.prune_services
     services = _services_to_remove(state, name, wanted, texts, "Atomic.PruneServices")
-    texts = wanted.atomic.prune_networks
+    texts = wanted.watch.prune_networks
     networks = find_each(find_network, state, texts, "Atomic.PruneNetworks")
     for network in networks:
         _check_stack_label(name, "network", network.spec)
@@ -410,20 +419,32 @@ def create_objects(
 
 
 def _rollout(
-    tx: Transaction, name: str, wanted: Deployment, former: int, made: _Created, surplus: _Surplus
+    tx: Transaction,
+    name: str,
+    wanted: Deployment,
+    former: int,
+    failing: tuple[str, ...],
+    made: _Created,
+    surplus: _Surplus,
 ) -> Rollout | None:
-    """Return the rollout that the leader watches, None for a deployment that is not atomic.
+    """Return the rollout that the leader watches, None if the client asks for none.
 
     A rollout that replaces an unfinished one inherits that one's revision to return to, and its
     list of created objects.
     """
-    if wanted.atomic is None:
+    if wanted.watch is None or not can_watch(tx.state, wanted.watch.on_failure):
         return None
     stack = tx.state.stack_by_name(name)
     assert stack is not None, "a deployment creates it"
     before = stack.rollout
-    if before is not None and before.is_pending:
+    # A first deployment that was not atomic has not agreed to its removal.
+    if (
+        before is not None
+        and before.is_pending
+        and (before.former or before.on_failure == "atomic")
+    ):
         former = before.former
+        failing = before.failing
         made = _Created(
             networks=(*before.made_networks, *made.networks),
             secrets=(*before.made_secrets, *made.secrets),
@@ -434,14 +455,23 @@ def _rollout(
         former=former,
         author=wanted.author,
         began_at=tx.now,
-        timeout_ns=wanted.atomic.timeout,
-        stable_ns=wanted.atomic.stable,
+        timeout_ns=wanted.watch.timeout,
+        stable_ns=wanted.watch.stable,
         made_networks=made.networks,
         made_secrets=made.secrets,
         made_configs=made.configs,
         surplus_services=surplus.services,
         surplus_networks=surplus.networks,
+        on_failure=wanted.watch.on_failure,
+        services=wanted.watch.services,
+        pausing=wanted.watch.pausing,
+        failing=failing,
     )
+
+
+def can_watch(state: ClusterState, on_failure: OnFailure) -> bool:
+    """Whether a rollout may be stored: a manager of 0.7.0 would take any for an atomic one."""
+    return on_failure == "atomic" or not has_older_manager(state, "0.8.0")
 
 
 def _check_stack_label(name: str, kind: str, spec: ServiceSpec | NetworkSpec) -> None:

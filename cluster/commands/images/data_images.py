@@ -76,10 +76,12 @@ def forget_images(tx: Transaction, stack: str, images: Collection[str]) -> None:
 
 
 def _is_on_trial(state: ClusterState, service: Service) -> bool:
-    """Whether a service was created by an atomic deployment that is under way or going back."""
+    """Whether a service was created by a deployment that is going back, or is atomic."""
     stack = state.stack_by_name(stack_of(service.spec.labels))
     rollout = stack.rollout if stack is not None else None
     if rollout is None or not rollout.is_pending:
+        return False
+    if rollout.on_failure != "atomic" and rollout.state == "under way":
         return False
     return not rollout.former or service.meta.created_at >= rollout.began_at
 

@@ -10,6 +10,8 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from cluster.conditions.faults import fault_of
+from cluster.conditions.reasons import Reason
 from cluster.metrics import of_managers
 from cluster.metrics.page import MetricsPage
 from cluster.model.ids import ServiceId
@@ -18,7 +20,6 @@ from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
-from cluster.orchestrator.service_problems import ServiceProblem, service_problem
 from cluster.store.outages import live_tasks, up_since
 from cluster.store.previews import is_preview
 from cluster.store.proxy import claimed_routes, proxy_service
@@ -65,7 +66,7 @@ def domain_problems(
     ports = {route.port for route in routes}
     if not ports or service.spec.is_stopped:
         return {}
-    cause = service_problem(state, service, now)
+    cause = fault_of(state, service, now)
     of_ports = {port: _of_port(state, service, port, cause) for port in sorted(ports)}
     problems = {
         route.address: of_ports[route.port] or _of_requests(service, route) for route in routes
@@ -134,12 +135,12 @@ def _of_service(
 
 
 def _of_port(
-    state: ClusterState, service: Service, port: int, cause: ServiceProblem | None
+    state: ClusterState, service: Service, port: int, cause: Reason | None
 ) -> DomainProblem | None:
     tasks = live_tasks(state, service)
     answers = any(task.answers_on(port) for task in tasks)
     is_silent = not any(one.is_serving and port not in one.status.closed_ports for one in tasks)
-    if cause is not None and cause.kind == "dependency":
+    if cause is not None and cause.code == "dependency":
         severity = "warning" if is_silent and cause.severity == "note" else cause.severity
         return DomainProblem(severity, is_silent, cause.summary, cause.remedy)
     if answers:

@@ -17,6 +17,7 @@ from cluster.model.nodes.node import Node
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.units import Timestamp
 from cluster.model.volumes.volume import VolumeHome
+from stack.engine_api.conditions import ReasonCode
 
 MAX_KEY_CHARS: Final = 200  # alerts store the key of each open problem
 _OF_CONDITION: Final = "/services"  # begins the subject of a finding about a service's condition
@@ -185,6 +186,7 @@ LEFTOVER: Final = "leftover"
 
 
 Code = Literal[
+    ReasonCode,
     "alerts.unreachable", "certificates.domain", "certificates.end", "certificates.root",
     "clock.skew", "clock.wrong", "data_port.closed", "data_port.families", "deployments.service",
     "deployments.stack", "disk.asides", "disk.filling", "disk.full", "encryption.excluded",

@@ -288,6 +288,12 @@ class UpdateStatus(ObjectStruct, frozen=True, kw_only=True, gc=False):
     obstacle: str = ""  # why it was paused, although it was to be rolled back
 
     @property
+    def is_automatic_rollback(self) -> bool:
+        """Whether a failure has turned an update into a rollback; a requested one begins anew."""
+        is_later = self.since > self.started_at or bool(self.unreported_error)
+        return self.state.startswith("rollback") and is_later
+
+    @property
     def has_failed_unreported(self) -> bool:
         """Whether an automatic rollback has completed, and no command has reported that."""
         return bool(self.unreported_error) and self.state == "rollback_completed"
@@ -320,7 +326,8 @@ class Service(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="service", 
     and `cluster.locality.replicas`;
     `anonymous_targets` that transaction and `cluster.locality.anonymous`; `nodes_with_paths` a
     deployment; `host_names` that transaction and `cluster.locality.host_names`; `failing_routes`
-    and `redirect_loops` the reverse proxy; `has_default_backups` the commands.
+    and `redirect_loops` the reverse proxy; `has_default_backups` the commands; `skipped_version`
+    the rollouts.
     """
 
     id: ServiceId
@@ -345,6 +352,12 @@ class Service(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="service", 
     redirect_loops: RedirectLoops | None = None
     # False while its files may say ``backups: 0``, of which releases before 0.8.0 stored nothing.
     has_default_backups: bool = False
+    skipped_version: int = 0  # the `spec_version` of a job that a rollback has not run again
+
+    @property
+    def is_skipped(self) -> bool:
+        """Whether it is a job that counts as completed without a task, until its spec changes."""
+        return 0 < self.skipped_version == self.spec_version
 
     @property
     def failing_addresses(self) -> tuple[str, ...]:

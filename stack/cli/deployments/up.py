@@ -33,7 +33,7 @@ from stack.console.option_groups import default_flag, option_group
 from stack.console.terminal import say
 from stack.deploy.job_triggers import is_manual_job
 from stack.deploy.stopping.stop_timeouts import stopping_within
-from stack.deploy.waiting.converge import list_ended
+from stack.deploy.waiting.task_status import has_ended
 from stack.errors import UsageError
 from stack.help_layout import SectionedCommand
 from stack.translate.object_names import scoped, stack_label
@@ -141,13 +141,16 @@ def up(
             if ctx.parent is ctx.find_root():  # not for the dependencies of `stack run`
                 _note_jobs(adapted, options["names"])
             if not detach:
-                earlier.update(list_ended(client, adapted.name))
+                tasks = client.tasks({"label": stack_label(adapted.name)})
+                earlier.update(task["ID"] for task in tasks if has_ended(task))
             if stop_s is not None and not options["dry_run"]:
                 present = client.services({"label": stack_label(adapted.name)})
                 until_deployed.enter_context(stopping_within(client, present, stop_s))
             return adapted
 
         # A container that is expected to exit must not count as a failed deployment.
+        if attachment.aborts:
+            options["atomic"] = False
         wanted = ctx.invoke(deploy, adapt=adapt, is_detached=attachment.aborts, **options)
     if detach or options["dry_run"]:
         return 0

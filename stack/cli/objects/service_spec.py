@@ -4,6 +4,7 @@
 waits.
 """
 
+import math
 import os
 import shlex
 from collections.abc import Callable, Iterable
@@ -29,15 +30,16 @@ from stack.deploy.images.image_digests import image_of
 from stack.deploy.images.image_pulls import pull_job_image
 from stack.deploy.options import WaitOptions
 from stack.deploy.poller import Poller
-from stack.deploy.waiting.converge import converge, list_ended
-from stack.deploy.waiting.domain_rollback import roll_back_silent_services
-from stack.deploy.waiting.progress import past_rollback, update_state
+from stack.deploy.waiting.converge import Mark, converge, mark_now
+from stack.deploy.waiting.deployment_status import last_rollout
 from stack.deploy.waiting.proxy_delivery import specs_of, wait_for_routes
+from stack.deploy.waiting.rollout import RolloutWatch
 from stack.deploy.waiting.schedule_status import is_scheduled
+from stack.deploy.waiting.task_status import update_state
 from stack.deploy.waiting.way_back import add_way_back, service_rollback
 from stack.engine.client import EngineClient
 from stack.engine.payloads import FileKind, Json, Service
-from stack.engine_api.rollout_rules import PAUSED
+from stack.engine_api.rollout_rules import LONGEST_ROLLOUT_S, PAUSED, UNDECIDED
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.errors import NotConverged, NotFound, OutOfSequence, RolledBack, StackError, UsageError
 from stack.help_layout import SectionedCommand
@@ -80,22 +82,17 @@ class _Waiting(msgspec.Struct, frozen=True):
     quiet: bool
     timeout_s: float
 
-    def wait(
-        self, client: EngineClient, service_id: str, seen: frozenset[str] = frozenset()
-    ) -> None:
-        """Wait until the tasks run; failures in `seen` happened earlier, and are ignored."""
-        if not self.detach:
-            show = _show_failures if self.quiet else output_of().show
-            converge(client, "", [service_id], seen, WaitOptions(self.timeout_s, stable_s=0), show)
-            specs = specs_of([client.service(service_id)])
-            wait_for_routes(client, specs, self.timeout_s, Poller(), show)
-
-    def roll_back_if_silent(
-        self, client: EngineClient, service_id: str, error: NotConverged
-    ) -> None:
-        """Apply the service's failure action if its domain has not answered in time."""
+    def wait(self, client: EngineClient, service_id: str, mark: Mark, stack: str = "") -> None:
+        """Wait until the tasks run; with a `stack`, the leader watches the update in its name."""
+        if self.detach:
+            return
         show = _show_failures if self.quiet else output_of().show
-        roll_back_silent_services(client, error, [service_id], self.timeout_s, show, Poller())
+        if stack:
+            RolloutWatch(client, stack, 0, show, Poller()).follow((), self.timeout_s)
+        else:
+            converge(client, [service_id], WaitOptions(self.timeout_s, stable_s=0), show, mark=mark)
+        specs = specs_of([client.service(service_id)])
+        wait_for_routes(client, specs, self.timeout_s, Poller(), show)
 
 
 _waiting = option_group(
@@ -256,10 +253,11 @@ def create(  # noqa: PLR0913 - one for each option
     changes = msgspec.structs.replace(changes, added={**changes.added, "env": variables})
     spec = _with_file_ids(client, changed_spec(spec, changes))
     spec["Mode"] = _mode(mode, changes.replicas, changes.max_concurrent)
+    mark = Mark(began=0, since=0) if waiting.detach else mark_now(client, ())
     service_id, warnings = client.create_service(*images.of_one(client, spec, is_new=True))
     print_warnings(warnings)
     say(service_id)
-    waiting.wait(client, service_id)
+    waiting.wait(client, service_id, mark)
 
 
 @click.command(
@@ -349,24 +347,23 @@ def _apply(
         version = service["Version"]["Index"]
         if new_spec is None:
             return client.update_service(service_id, version, service["Spec"], rollback="previous")
-        return client.update_service(service_id, version, *new_spec(service))
+        timeout_s = math.ceil(min(waiting.timeout_s, LONGEST_ROLLOUT_S))
+        return client.update_service(service_id, version, *new_spec(service), timeout_s=timeout_s)
 
     found = find_service(client, name)
-    seen = list_ended(client, "", [found["ID"]])
+    stack = (found["Spec"].get("Labels") or {}).get(NAMESPACE_LABEL, "")
+    mark = Mark(began=0, since=0) if waiting.detach else mark_now(client, [found["ID"]])
     try:
         warnings = send(found)
     except OutOfSequence:  # the service has changed in between
         warnings = send(client.service(found["ID"]))
     print_warnings(warnings)
     say(name)
-    if new_spec is None and not waiting.detach:
-        seen |= past_rollback(client.service(found["ID"]))
+    rollout = last_rollout(client, stack) if stack and new_spec and not waiting.detach else {}
+    is_watched = rollout.get("Service") == found["Spec"]["Name"] and rollout["State"] in UNDECIDED
     try:
-        waiting.wait(client, found["ID"], seen)
+        waiting.wait(client, found["ID"], mark, stack if is_watched else "")
     except NotConverged as error:
-        if new_spec is not None and _can_roll_back(client, found, error):
-            waiting.roll_back_if_silent(client, found["ID"], error)
-        stack = (found["Spec"].get("Labels") or {}).get(NAMESPACE_LABEL)
         if new_spec is not None and _can_roll_back(client, found, error):
             error.add_note(service_rollback(found["Spec"]["Name"]))
         elif stack:

@@ -37,13 +37,11 @@ from stack.deploy.events import WarningEvent
 from stack.deploy.images.image_pulls import pull_job_images
 from stack.deploy.lease import StackLease, author
 from stack.deploy.options import WaitOptions
-from stack.deploy.waiting.after_restores import failures_before_stops
-from stack.deploy.waiting.converge import converge, list_ended
-from stack.deploy.waiting.deployment_status import last_rollout, stack_state
-from stack.deploy.waiting.progress import past_rollback
+from stack.deploy.waiting.converge import converge, mark_now
+from stack.deploy.waiting.deployment_status import stack_state
 from stack.deploy.waiting.proxy_delivery import specs_of, wait_for_routes
-from stack.deploy.waiting.rollout import follow_rollout
-from stack.deploy.waiting.way_back import add_way_back, harmless_rollbacks
+from stack.deploy.waiting.rollout import RolloutWatch
+from stack.deploy.waiting.way_back import add_way_back
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine.registry_logins import RegistryLogins
@@ -248,10 +246,13 @@ def rollback(
             images = {service["Image"] for one in revisions for service in one["Services"]}
             request["RegistryAuth"] = {image: logins.encoded(image) for image in images}
         if plan is None:
-            done = _send_rollback(client, stack, request)
+            mark = mark_now(client, [service["ID"] for service in earlier_services])
+            response = client.roll_back_stack(stack, request)
+            done = RolledBack(response["Services"], response["Warnings"])
         else:
             request["Revision"] = plan.revision
             done = roll_back_in_job(client, plan, request, lease, output.show)
+            mark = None  # the bad release may have gone on failing while the data was copied
         if plan is not None:
             afterwards.enter_context(past_cancelling(output.show))
         for warning in done.warnings:
@@ -259,8 +260,7 @@ def rollback(
         _warn_of_stopped(client, stack, output)
         if not waiting.is_detached:
             try:
-                ids, _, earlier_failures = done
-                converge(client, stack, ids, earlier_failures, waiting, output.show, lease.poller)
+                converge(client, done.service_ids, waiting, output.show, lease.poller, mark=mark)
             except StackError as error:
                 add_way_back(error, client, stack, ())
                 raise
@@ -269,12 +269,6 @@ def rollback(
     if with_login:
         pull_job_images(client, stack, waiting, output.show)
     output.end(is_detached=waiting.is_detached)
-
-
-def _send_rollback(client: EngineClient, stack: str, request: Json) -> RolledBack:
-    earlier_failures = list_ended(client, stack)
-    response = client.roll_back_stack(stack, request)
-    return RolledBack(response["Services"], response["Warnings"], earlier_failures)
 
 
 def _warn_of_stopped(client: EngineClient, stack: str, output: Output) -> None:
@@ -318,8 +312,7 @@ def wait(
     """Wait until all services of a stack are running, like stack deploy.
 
     Failures from before the command was started count as well, and so does a rollback that has
-    undone a deployment with --detach. If the last deployment used --atomic, its result is reported,
-    even if it has finished. Exit codes are the same as for stack deploy. STACK defaults to the
+    undone the last deployment. Exit codes are the same as for stack deploy. STACK defaults to the
     compose project in this directory.
 
     Given services of the project, it waits as Compose does: until their containers have stopped,
@@ -339,37 +332,20 @@ def wait(
 
 def _wait_for_stack(client: EngineClient, stack: str, waiting: WaitOptions, output: Output) -> None:
     with output.showing_errors(client), noting_way_back_with_data(client, stack):
-        rollout = last_rollout(client, stack)
-        if rollout.get("State", "held") != "held":
-            revision = rollout["Revision"]
-            poller = output.poller()
-            follow_rollout(
-                client, stack, revision, (), output.show, poller, timeout_s=waiting.timeout_s
-            )
-        else:
-            services = client.services({"label": stack_label(stack)})
-            if not services:
-                raise StackError(f"nothing found in stack: {stack}")
-            earlier_failures = failures_before_stops(client.tasks({"label": stack_label(stack)}))
-            for service in harmless_rollbacks(client, stack, services):
-                earlier_failures |= past_rollback(service)
-                name = service["Spec"]["Name"]
-                output.show(WarningEvent(message=f"{name}: its last update was rolled back"))
-            ids = [service["ID"] for service in services]
-            try:
-                converge(
-                    client,
-                    stack,
-                    ids,
-                    earlier_failures,
-                    waiting,
-                    output.show,
-                    output.poller(),
-                    needs_all_domains=True,
-                )
-            except StackError as error:
-                add_way_back(error, client, stack, ())
-                raise
+        state = stack_state(client, stack)
+        rollout = state.get("Rollout", {})
+        watch = RolloutWatch(client, stack, 0, output.show, output.poller())
+        is_atomic = rollout.get("OnFailure") == "atomic"
+        if rollout.get("State") in ("back", "stuck") and (is_atomic or not state.get("HasDrifted")):
+            watch.look()  # raises its failure
+        ids = [service["ID"] for service in client.services({"label": stack_label(stack)})]
+        if not (ids or rollout):
+            raise StackError(f"nothing found in stack: {stack}")
+        try:
+            watch.join(ids, waiting, mark_now(client, ())._replace(since=0))
+        except StackError as error:
+            add_way_back(error, client, stack, ())
+            raise
         specs = specs_of(client.services({"label": stack_label(stack)}))
         wait_for_routes(client, specs, waiting.timeout_s, output.poller(), output.show)
     output.end()

@@ -28,7 +28,7 @@ from stack.deploy.planning.plan import in_order
 from stack.deploy.poller import Poller
 from stack.deploy.stopping.service_stops import change_service, stop_services
 from stack.deploy.stopping.stop_timeouts import stopping_within
-from stack.deploy.waiting.converge import converge, list_ended
+from stack.deploy.waiting.converge import converge, mark_now
 from stack.deploy.waiting.proxy_delivery import wait_for_routes
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Service
@@ -169,10 +169,10 @@ def _update_and_wait(
     """Apply `change` to the spec of each service in turn, and wait for them and their followers."""
     ids = [client.service(one["Name"])["ID"] for one in specs]
     awaited = [*ids, *(one["ID"] for one in followers)]
-    earlier_failures = list_ended(client, "", awaited)
+    mark = mark_now(client, awaited)
     for service_id in ids:
         print_warnings(change_service(client, service_id, change))
-    converge(client, "", awaited, earlier_failures, waiting, output_of().show)
+    converge(client, awaited, waiting, output_of().show, mark=mark)
     wait_for_routes(client, specs, waiting.timeout_s, Poller())
     if any(map(_has_files, specs)):
         from stack.cli.projects.edited_files import warn_of_edits  # other services do not need it

@@ -14,16 +14,17 @@ from stack.console.stack_or_services import refuse_service
 from stack.console.terminal import one_line, say
 from stack.deploy.data.path_owners import OwnedPath, owned_paths
 from stack.deploy.waiting import deployment_status
-from stack.deploy.waiting.converge import read_progress
-from stack.deploy.waiting.progress import Progress
+from stack.deploy.waiting.converge import event_of
+from stack.deploy.waiting.schedule_status import is_scheduled
 from stack.deploy.waiting.way_back import way_back
-from stack.engine.client import EngineClient
-from stack.engine.payloads import Json
-from stack.engine_api.task_errors import explain, is_with_offer
+from stack.engine.client import CANNOT_JUDGE, EngineClient
+from stack.engine.payloads import Json, Service
+from stack.engine_api.conditions import FAULTS
 from stack.engine_api.wording import as_sentence
 from stack.errors import EngineError, StackError
 from stack.features.proxy.certificates import certificate_problem, expiry_of
 from stack.features.proxy.outages import outage_of
+from stack.translate.object_names import stack_label
 
 _COLUMNS = table_columns("name", "phase", "counts=RUNNING", "reason")
 
@@ -41,7 +42,10 @@ def status(client: EngineClient, stack: str, *, listing: Listing) -> None:
     """
     state = deployment_status.stack_state(client, stack)
     note = deployment_status.describe_rollout(state)
-    services = read_progress(client, stack, ())
+    services = client.services({"label": stack_label(stack)}, status=True, conditions=True)
+    services.sort(key=lambda service: service["Spec"]["Name"])
+    if not all("Condition" in service for service in services):
+        raise StackError(CANNOT_JUDGE)
     found = list(map(_row, services))
     if not found:
         refuse_service(client, stack, "ps")
@@ -50,8 +54,7 @@ def status(client: EngineClient, stack: str, *, listing: Listing) -> None:
     rows = [{**row, "counts": _counts(row)} for row in found]
     paths = owned_paths(client, stack)
     if listing.form == "table":
-        scheduled = {one.name for one in services if one.has_next_run}
-        rows = [_for_people(row, is_scheduled=row["name"] in scheduled) for row in rows]
+        rows = list(map(_for_people, rows, services, strict=True))
     else:
         deployment = msgspec.to_builtins(deployment_status.read_status(client, stack))
         rows = [row | _paths_of(row["name"], paths) | deployment for row in rows]
@@ -59,7 +62,7 @@ def status(client: EngineClient, stack: str, *, listing: Listing) -> None:
         for row in rows:
             del row["counts"]  # redundant
     listing.show(rows, _COLUMNS)
-    print_warnings(text for one in services for text in one.warnings)
+    print_warnings(text for service in services for text in service["Condition"]["Warnings"])
     if listing.form == "table":
         is_abandoned = any(row["phase"] == "stopped" for row in found) and not state.get("Lease")
         advice = way_back(client, stack) if is_abandoned else []
@@ -67,77 +70,68 @@ def status(client: EngineClient, stack: str, *, listing: Listing) -> None:
         owners = "\n".join(map(str, paths))
         holder = deployment_status.describe_holder(state)
         for line in filter(
-            None, (*_outlooks(stack, found), owners, domains, note, holder, *advice)
+            None, (*_outlooks(stack, services), owners, domains, note, holder, *advice)
         ):
             say(f"\n{line}")
 
 
-def _row(service: Progress) -> Json:
-    """Return the state of a service, with its present cause in place of an older task's error."""
-    row = msgspec.structs.asdict(service.after_rollback().event)
-    if unplaced := service.facts.recoverable or service.facts.unplaced:
-        return row | {"reason": unplaced[0].error}
-    if service.problem is None:
-        return row
-    problem = {key.lower(): value for key, value in service.problem.items()}
-    if problem["kind"] == "starting" and problem["severity"] == "note":
-        return row  # its reason says as much, or has the crash before this start
-    reason = ": ".join(filter(None, (problem["summary"], problem["cause"])))
-    return row | {"reason": reason, "problem": problem}
+def _row(service: Service) -> Json:
+    row = msgspec.structs.asdict(event_of(service))
+    if problem := service["ServiceStatus"].get("Problem"):
+        row["problem"] = {key.lower(): value for key, value in problem.items()}
+    return row
 
 
-def _for_people(service: Json, *, is_scheduled: bool) -> Json:
+def _for_people(shown: Json, service: Service) -> Json:
     """Return a service's row for the table, whose phases and reasons say more than in JSON."""
-    row = dict(service)
-    if "problem" not in row:
-        row["reason"] = explain(row["reason"]).cause
-    elif row["phase"] not in ("stopped", "rolling back"):
-        row["phase"] = _phase_of(row["problem"])
+    row = dict(shown)
+    if reason := service["Condition"].get("Reason"):
+        row["reason"] = reason["Explanation"]
+        if reason["Code"] == "starting":
+            row["phase"] = "starting"
+        elif reason["Code"] in FAULTS and row["phase"] not in ("stopped", "rolling back"):
+            is_down = reason["Severity"] == "error" and not reason["IsDegraded"]
+            row["phase"] = "unhealthy" if is_down else "degraded"
     if row["former"] and not row["running"]:  # the counts are of the new version
         row["reason"] = "; ".join(filter(None, ("the old version still runs", row["reason"])))
-    if is_scheduled:
+    if is_scheduled(service) and service["Schedule"].get("NextAt"):
         row |= {"phase": "scheduled", "counts": ""}
     elif row["phase"] == "running" and row["wanted"] == 0:
         row |= {"phase": "stopped", "reason": row["reason"] or "no replicas are wanted"}
     return row
 
 
-def _phase_of(problem: Json) -> str:
-    if problem["kind"] == "starting":
-        return "starting"
-    return "unhealthy" if problem["severity"] == "error" else "degraded"
-
-
-def _outlooks(stack: str, services: list[Json]) -> list[str]:
+def _outlooks(stack: str, services: list[Service]) -> list[str]:
     """Return the `_outlook` of each service, but only one for all that wait for lost volumes."""
-    waiting = [service for service in services if is_with_offer(service["reason"])]
+    troubled = {s["Spec"]["Name"]: s["Condition"] for s in services if "Reason" in s["Condition"]}
+    waiting = [name for name in troubled if troubled[name]["Reason"]["Code"] == "lost-data"]
     if len(waiting) <= 1:
-        return list(map(_outlook, services))
-    names = ", ".join(service["name"] for service in waiting)
-    next_step = explain(waiting[0]["reason"]).next_step
-    others = (_outlook(service) for service in services if service not in waiting)
-    return [one_line(f"Stack {stack} lacks the data of {names}. {next_step}"), *others]
+        return [_outlook(name, condition) for name, condition in troubled.items()]
+    next_step = troubled[waiting[0]]["Reason"]["NextStep"]
+    others = (_outlook(name, troubled[name]) for name in troubled if name not in waiting)
+    return [one_line(f"Stack {stack} lacks the data of {', '.join(waiting)}. {next_step}"), *others]
 
 
-def _outlook(service: Json) -> str:
-    """Return how a service with an error is, and what comes next; "" if that is not known."""
-    name = service["name"]
-    if problem := service.get("problem"):
-        remedy = as_sentence(problem["remedy"])
-        return f"{name} {problem['summary']}. {remedy}" if remedy else ""
-    has_way_back = service["phase"] == "stopped"  # which is advised in place of the log
-    next_step = explain(service["reason"], "" if has_way_back else f"stack logs {name}").next_step
-    if not next_step or service["phase"] in ("running", "completed"):
+def _outlook(name: str, condition: Json) -> str:
+    """Return how a service with a reason is, and what comes next; "" if that is not known."""
+    reason = condition["Reason"]
+    remedy = as_sentence(reason["Remedy"])
+    if reason["Code"] in FAULTS:
+        return remedy and f"{name} {reason['Summary']}. {remedy}"
+    next_step = reason["NextStep"]
+    if not next_step and reason["Code"] in ("crashed", "cannot-run") and reason["Remedy"]:
+        next_step = f"Look for the cause in its log: `stack logs {name}`."
+    if not next_step or condition["Phase"] in ("running", "completed"):
         return ""
-    if service["is_job"]:
-        condition = "has not completed"
-    elif service["former"]:
-        condition = "is not updated"
-    elif service["running"]:
-        condition = "lacks a task"
+    if condition["IsJob"]:
+        state = "has not completed"
+    elif condition["Former"]:
+        state = "is not updated"
+    elif condition["Running"]:
+        state = "lacks a task"
     else:
-        condition = "is down"
-    return one_line(f"{name} {condition}. {next_step}")
+        state = "is down"
+    return one_line(f"{name} {state}. {next_step}")
 
 
 def _paths_of(service: str, paths: list[OwnedPath]) -> dict[str, object]:
@@ -172,8 +166,8 @@ def unlock(client: EngineClient, stack: str) -> None:
     """Release the deployment lock of a stack.
 
     During a deployment other clients cannot change the stack. Releasing the lock ends the command
-    that holds it with exit code 1; the services stay as they are. The managers continue to watch a
-    deployment with --atomic.
+    that holds it with exit code 1; the services stay as they are. The managers continue to watch
+    the deployment.
     """
     holder = deployment_status.describe_holder(deployment_status.stack_state(client, stack))
     if not holder:

@@ -74,7 +74,7 @@ class Output:
             yield
         except StackError as error:
             if client is not None and isinstance(error, NotConverged):
-                for event in failure_events(client, error.failed):
+                for event in failure_events(client, error.task_id, str(error)):
                     self.show(event)
             code = error.exit_code
             result = _RESULTS.get(code, "failed")

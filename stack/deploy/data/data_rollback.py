@@ -5,7 +5,6 @@ The rollback returns to the backups that `volume_backups` has made.
 
 import contextlib
 from collections.abc import Callable, Iterator
-from datetime import datetime
 from typing import Final, NamedTuple
 from urllib.parse import quote
 
@@ -13,8 +12,6 @@ from stack.deploy.data.job_interrupts import Outcome, cancelled_by_interrupt
 from stack.deploy.data.volume_backups import follow_backup_job
 from stack.deploy.events import AnyEvent, BackupEvent, WarningEvent
 from stack.deploy.lease import StackLease
-from stack.deploy.waiting.converge import list_ended
-from stack.deploy.waiting.task_status import has_ended
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.errors import EngineError, EngineUnreachable, StackError
@@ -77,7 +74,6 @@ class RolledBack(NamedTuple):
 
     service_ids: list[str]
     warnings: list[str]
-    earlier_failures: frozenset[str]  # as of `list_ended`
 
 
 def roll_back_in_job(
@@ -95,7 +91,6 @@ def roll_back_in_job(
     """
     body = {**request, "Backup": plan.backup_id, "NoBackup": plan.no_backup}
     body["Partial"] = plan.is_partial
-    earlier_failures = list_ended(client, plan.stack)
     begun: Json = {}
 
     def begin() -> str:
@@ -118,8 +113,7 @@ def roll_back_in_job(
         notify(BackupEvent(message=f"`{begun['Undo']}` undoes this rollback"))
     with past_cancelling(notify):
         ids = [service["ID"] for service in client.services({"label": stack_label(plan.stack)})]
-        earlier_failures |= _ended_tasks_of_earlier_revisions(client, plan.stack)
-    return RolledBack(ids, begun["Warnings"], earlier_failures)
+    return RolledBack(ids, begun["Warnings"])
 
 
 @contextlib.contextmanager
@@ -130,13 +124,6 @@ def past_cancelling(notify: Callable[[AnyEvent], None]) -> Iterator[None]:
     except KeyboardInterrupt:
         notify(WarningEvent(message="too late to cancel: the data and the revision are restored"))
         raise
-
-
-def _ended_tasks_of_earlier_revisions(client: EngineClient, stack: str) -> set[str]:
-    """Return their IDs: the bad release may have gone on failing while the data was copied."""
-    since = datetime.fromisoformat(client.stack_history(stack)[0]["CreatedAt"])
-    ended = filter(has_ended, client.tasks({"label": stack_label(stack)}))
-    return {task["ID"] for task in ended if datetime.fromisoformat(task["CreatedAt"]) < since}
 
 
 def path_of(stack: str) -> str:

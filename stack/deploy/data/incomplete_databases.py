@@ -10,8 +10,8 @@ from collections.abc import Collection
 from stack.deploy.options import WaitOptions
 from stack.deploy.poller import Poller
 from stack.deploy.stopping.service_stops import change_service
-from stack.deploy.waiting.converge import Notify, converge, list_ended
 from stack.deploy.waiting.task_status import has_ended
+from stack.deploy.waiting.converge import Notify, converge, mark_now
 from stack.engine.client import EngineClient
 from stack.engine_api.first_starts import incomplete_data
 from stack.engine_api.losses import Loss, accept_options
@@ -57,8 +57,8 @@ def settle_incomplete_databases(
     ids = sorted({service_id for service_id, _ in found})
     if not ids:
         return
-    seen = list_ended(client, "", ids)
+    mark = mark_now(client, ids)
     for service_id in ids:
         change_service(client, service_id, restart_spec)
     if waiting is not None:
-        converge(client, "", ids, seen, waiting, notify, poller)
+        converge(client, ids, waiting, notify, poller, mark=mark)

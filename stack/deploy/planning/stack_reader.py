@@ -16,9 +16,8 @@ from stack.deploy.planning.fixed_settings import (
 )
 from stack.deploy.planning.plan import ObservedStack
 from stack.deploy.planning.running_compose import project_of
-from stack.deploy.waiting.progress import is_given_up, may_resume
 from stack.engine.client import EngineClient
-from stack.engine.payloads import FileKind, Json, Named, Network, Service, Task
+from stack.engine.payloads import FileKind, Json, Named, Network, Service
 from stack.engine_api.docker_phrases import ONLY_LABELS
 from stack.engine_api.project_files import archived_paths
 from stack.engine_api.volume_archive import BEING_FILLED, FIRST_FILL_LABEL
@@ -76,7 +75,7 @@ def read_stack(
         EngineError: the API refused, for example because the node is not a manager.
     """
     label = stack_label(wanted.name)
-    services = client.services({"label": label}, status=True)
+    services = client.services({"label": label}, status=True, conditions=True)
     _refuse_other_storage(wanted, services)
     volumes = _volumes(client, wanted)
     own = {request["Name"] for request in wanted.networks}
@@ -108,15 +107,17 @@ def read_stack(
         known = client.network(name, scope="swarm")  # the cluster's own "host" has another ID
         if known is not None:
             ids[name] = known["Id"]
-    tasks = _present_tasks(client, label, services)
+    conditions = {service["ID"]: service.get("Condition", {}) for service in services}
     return ObservedStack(
         services={service["Spec"]["Name"]: service for service in services},
         network_ids=ids,
         secrets=secrets,
         configs=configs,
-        given_up=frozenset(one["ID"] for one in services if is_given_up(one, tasks[one["ID"]])),
-        resumable=frozenset(one["ID"] for one in services if may_resume(one, tasks[one["ID"]])),
-        completed=frozenset(service_id for service_id, own in tasks.items() if _has_completed(own)),
+        given_up=frozenset(key for key in conditions if conditions[key].get("IsGivenUp")),
+        resumable=frozenset(key for key in conditions if conditions[key].get("CanResume")),
+        completed=frozenset(
+            key for key in conditions if conditions[key].get("Phase") == "completed"
+        ),
         own_networks=frozenset(network["Name"] for network in networks),
         unchangeable=(
             *local,
@@ -194,22 +195,6 @@ def _volumes(client: EngineClient, wanted: StackSpec) -> list[Json]:
 def _mounts(specs: Iterable[Json]) -> Iterator[Json]:
     for spec in specs:
         yield from spec["TaskTemplate"].get("ContainerSpec", {}).get("Mounts") or ()
-
-
-def _present_tasks(
-    client: EngineClient, label: str, services: Iterable[Service]
-) -> dict[str, list[Task]]:
-    """Return the tasks of each service's present spec, by the ID of the service."""
-    current: dict[str, list[Task]] = {one["ID"]: [] for one in services}
-    if current:
-        for task in client.tasks({"label": label, "_up-to-date": "true"}):
-            current.get(task.get("ServiceID", ""), []).append(task)
-    return current
-
-
-def _has_completed(tasks: Iterable[Task]) -> bool:
-    states = {task.get("Status", {}).get("State") for task in tasks}
-    return "complete" in states and "running" not in states
 
 
 def adopt(client: EngineClient, wanted: StackSpec, observed: ObservedStack) -> ObservedStack:

@@ -1,33 +1,12 @@
-"""Keeps commands from judging a restored service by what happened before its restore.
-
-`stack wait` would fail for old crashes, and `way_back` would advise an image that cannot read the
-restored data.
-"""
+"""Keeps `way_back` from advising an image that cannot read the data of a restore."""
 
 import contextlib
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 
 import msgspec
 
-from stack.engine.payloads import Json, Service, Task
+from stack.engine.payloads import Json, Service
 from stack.engine_api.backup_policy import policy_in
-
-
-def failures_before_stops(tasks: Iterable[Task]) -> set[str]:
-    """Return the IDs of the failed tasks whose slot the cluster has since stopped on purpose.
-
-    A restore does that, and the next task starts with other data.
-    """
-    failed = set()
-    stopped = set()
-    for task in sorted(tasks, key=lambda task: task.get("CreatedAt", ""), reverse=True):
-        slot = (task.get("ServiceID"), task.get("Slot") or task.get("NodeID"))
-        state = task.get("Status", {}).get("State")
-        if state == "shutdown":
-            stopped.add(slot)
-        elif state == "failed" and slot in stopped:
-            failed.add(task["ID"])
-    return failed
 
 
 def changes_reader_of_dump(

@@ -3,16 +3,16 @@
 The status is available as data and as sentences. docs/reference/ci.md describes the data, which
 ``stack status --format json`` prints with each service.
 
-A rollout is a deployment with ``--atomic``, which the managers watch. Its state is "held" if it has
-succeeded, and "going back" or "back" during and after its rollback. The lease is the lock that a
-client holds while it deploys.
+A rollout is the leader's watch of a deployment. Its state is "held" if it has succeeded, and "going
+back" or "back" during and after its rollback. The lease is the lock that a client holds while it
+deploys.
 """
 
 import msgspec
 
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
-from stack.engine_api.rollout_rules import UNDECIDED, RolloutFailure, RolloutState
+from stack.engine_api.rollout_rules import RolloutFailure, RolloutOutcome
 from stack.errors import NotFound
 
 
@@ -31,17 +31,17 @@ class Revision(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Rollout(msgspec.Struct, frozen=True, kw_only=True):
-    """The state of the last deployment, if it was made with --atomic.
+    """The state of the last deployment.
 
-    If it fails, all services return to the revision `former`; if that is 0, what was created is
-    removed. `since` is when the deployment or its rollback began, `until` its deadline while it is
-    in progress. `reason` and `task` say why it failed, and which task.
+    A rollback returns to the revision `former`, which is 0 for a first deployment. `since` is when
+    the deployment or its rollback began, `until` its deadline while it is in progress. `reason`
+    and `task` say why it failed, and which task.
     """
 
     revision: int
     former: int
     author: str
-    state: RolloutState
+    state: RolloutOutcome
     since: str
     until: str
     failure: RolloutFailure
@@ -103,41 +103,57 @@ def describe_holder(state: Json) -> str:
 
 
 def last_rollout(client: EngineClient, stack: str) -> Json:
-    """Return the stack's last deployment if it was made with --atomic, {} otherwise."""
+    """Return the stack's last deployment; {} after a rollback by hand."""
     return stack_state(client, stack).get("Rollout") or {}
 
 
-def pending_rollout(client: EngineClient, stack: str) -> int:
-    """Return the revision of an atomic deployment that has not ended; 0 for none."""
-    rollout = last_rollout(client, stack)
-    return int(rollout["Revision"]) if rollout.get("State") in UNDECIDED else 0
-
-
 def describe_rollout(state: Json) -> str:
-    """Describe a watched deployment that has not succeeded; "" if it has."""
+    """Describe the last deployment of a stack if it has not succeeded; "" if it has."""
     rollout = state.get("Rollout") or {}
-    revision = rollout.get("Revision", 0)
-    rollout_state = rollout.get("State", "held")
-    failed = f"revision {revision} failed ({rollout.get('Reason', '')})"
-    former = rollout.get("Former", 0)
-    match rollout_state:
+    revision = f"revision {rollout.get('Revision')}"
+    match rollout.get("State", "held"):
         case "held":
             return ""
         case "under way":
-            until = f"revision {revision} is being rolled out, until {rollout['Until']} at most"
-            return f"{until}; when it fails {consequence(former)}"
-        case "going back":
-            return f"{failed}: {consequence(former)}"
-        case "back" if former:
-            return f"{failed}: all services went back to revision {former}"
-        case "back":
-            return f"{failed}: what it had created was removed"
+            return f"{revision} is being rolled out, until {rollout['Until']} at most"
+        case "going back" if not rollout["IsLeft"]:
+            return f"{revision} failed ({rollout['Reason']}): {consequence(rollout)}"
+        case "failed" if state.get("HasDrifted") or not rollout["Kept"]:
+            return ""  # its services show whether they still fail
         case _:
-            return failed
+            return f"{revision} failed: {describe_end(rollout)}"
 
 
-def consequence(former: int) -> str:
-    """Say what follows when a deployment fails; `former` is the revision before it, or 0."""
+def consequence(rollout: Json) -> str:
+    """Say what follows now that a deployment has failed."""
+    if not rollout["Former"]:
+        return "what it has created is removed"
+    others = "other " if rollout["Kept"] else ""
+    return f"{_kept(rollout)}all {others}services go back to revision {rollout['Former']}"
+
+
+def describe_end(rollout: Json) -> str:
+    """Say why a deployment has failed, and what runs now."""
+    reason = str(rollout["Reason"])
+    if rollout["State"] == "failed" and rollout["Kept"]:
+        return f"{reason}; {consequence(rollout)}"
+    if rollout["State"] != "back" or rollout["IsLeft"]:
+        return reason
+    if not rollout["Former"]:
+        return f"{reason}; what it had created was removed"
+    others = "other " if rollout["Kept"] else ""
     return (
-        f"all services go back to revision {former}" if former else "what it has created is removed"
+        f"{reason}; {_kept(rollout)}all {others}services are back at revision {rollout['Former']}"
+    )
+
+
+def _kept(rollout: Json) -> str:
+    names = ", ".join(rollout["Kept"])
+    if len(rollout["Kept"]) > 1:
+        return (
+            f"{names} stay at revision {rollout['Revision']}, whose images have used their data; "
+        )
+    return (
+        names
+        and f"{names} stays at revision {rollout['Revision']}, whose image has used its data; "
     )

@@ -1,14 +1,13 @@
 """Collects details of failed tasks: the node, and the last lines of the log."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from contextlib import suppress
 
 import msgspec
 
 from stack.deploy.events import FailureEvent
-from stack.deploy.waiting.progress import FailedTask
 from stack.engine.client import EngineClient
-from stack.engine.payloads import node_name
+from stack.engine.payloads import Task, node_name
 from stack.engine_api.log_search import SearchPart
 from stack.errors import EngineError, EngineUnreachable
 
@@ -16,21 +15,44 @@ LAST_LINES = 10
 _LOG_TIMEOUT_S = 5.0  # a node that is lost never sends its part of a log
 
 
-def failure_events(client: EngineClient, failed: Iterable[FailedTask]) -> Iterator[FailureEvent]:
-    """Yield the details of failed tasks; what the server cannot provide is left out."""
-    for task in failed:
-        where = task.slot or task.node_id
-        yield FailureEvent(
-            service=task.service,
-            task=f"{task.service}.{where}" if where else task.service,
-            node=_node_name(client, task.node_id),
-            reason=task.reason,
-            exit_code=task.exit_code,
-            log=_last_lines(client, task) if task.may_have_logs else (),
-        )
+def failure_events(client: EngineClient, task_id: str, reason: str) -> list[FailureEvent]:
+    """Return the details of the task, if any, for which a wait has failed with `reason`.
+
+    What the server cannot provide is left out.
+    """
+    if not task_id:
+        return []
+    try:
+        task = client.task(task_id)
+        name = client.service(task["ServiceID"])["Spec"]["Name"]
+    except EngineError, EngineUnreachable:  # a rollback has removed its service
+        return _removed_task_events(client, task_id, reason)
+    status = task["Status"]
+    where = task.get("Slot") or task.get("NodeID")
+    has_begun = status["State"] in ("starting", "running", "complete", "failed", "shutdown")
+    event = FailureEvent(
+        service=name,
+        task=f"{name}.{where}" if where else name,
+        node=_node_name(client, task.get("NodeID", "")),
+        # A task that has found no node loses that error when it is shut down.
+        reason=status.get("Err") or reason.removeprefix(f"{name}: "),
+        exit_code=_exit_code(task),
+        log=_last_lines(client, task) if has_begun else (),
+    )
+    return [event]
 
 
-def removed_task_events(client: EngineClient, task_id: str, reason: str) -> list[FailureEvent]:
+def _exit_code(task: Task) -> int | None:
+    status = task["Status"]
+    container = status.get("ContainerStatus") or {}
+    if status["State"] not in ("failed", "complete") or not container.get("ContainerID"):
+        return None
+    code: int = container.get("ExitCode", 0)
+    never_started = status["State"] == "failed" and not code
+    return None if never_started else code
+
+
+def _removed_task_events(client: EngineClient, task_id: str, reason: str) -> list[FailureEvent]:
     """Return what a node's kept log tells of a task that is gone with its service, if anything."""
     parts = _kept_log(client, task_id)
     source = parts[0].source if parts else None
@@ -57,21 +79,21 @@ def _node_name(client: EngineClient, node_id: str) -> str:
     return node_id
 
 
-def _last_lines(client: EngineClient, task: FailedTask) -> tuple[str, ...]:
+def _last_lines(client: EngineClient, task: Task) -> tuple[str, ...]:
     query = {"stdout": 1, "stderr": 1, "details": 1, "tail": LAST_LINES}
     found = []
     with suppress(EngineError, EngineUnreachable):  # the container is gone, or its node
         log = client.logs(
-            f"tasks/{task.task_id}",
+            f"tasks/{task['ID']}",
             query,
-            framed=not task.has_terminal,
+            framed=not task["Spec"]["ContainerSpec"].get("TTY"),
             timestamps=False,
             timeout_s=_LOG_TIMEOUT_S,
         )
         for lines in log:
             for line in lines:
                 found += line.text.decode(errors="replace").splitlines()
-    return tuple(found[-LAST_LINES:]) or _last_lines_of(_kept_log(client, task.task_id))
+    return tuple(found[-LAST_LINES:]) or _last_lines_of(_kept_log(client, task["ID"]))
 
 
 def _kept_log(client: EngineClient, task_id: str) -> list[SearchPart]:

@@ -1,76 +1,41 @@
-"""Follows a deployment that the managers watch (``--atomic``) until it has succeeded or failed.
+"""Follows a deployment, which the leader watches, until it has succeeded or failed.
 
-The API calls such a deployment a rollout. Its state is "held" if it has succeeded, and "going back"
-while it is rolled back.
+The API calls that watch a rollout. Its state is "held" if it has succeeded, and "going back" while
+it is rolled back.
 """
 
 from collections.abc import Callable, Collection
+from typing import Final
 
-from stack.deploy.events import AnyEvent, FailureEvent, WarningEvent
+import msgspec
+
+from stack.deploy.events import AnyEvent, WarningEvent
+from stack.deploy.options import WaitOptions
 from stack.deploy.poller import INTERVAL_S, Poller
-from stack.deploy.waiting.converge import Notified, notify_changes, read_progress
-from stack.deploy.waiting.deployment_status import consequence
-from stack.deploy.waiting.failure_details import failure_events, removed_task_events
-from stack.deploy.waiting.new_domains import new_domain_warnings
-from stack.deploy.waiting.progress import failed_task
-from stack.deploy.waiting.unawaited_jobs import unawaited_job_warnings
+from stack.deploy.waiting.converge import (
+    Mark,
+    Notified,
+    converge,
+    error_of,
+    mark_now,
+    notify_changes,
+)
+from stack.deploy.waiting.deployment_status import consequence, describe_end
+from stack.deploy.waiting.failure_details import failure_events
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.rollout_rules import UNDECIDED
-from stack.errors import (
-    EngineUnreachable,
-    NotConverged,
-    NotFound,
-    RolledBack,
-    TimedOut,
-    Unavailable,
-    Unschedulable,
-)
+from stack.errors import EngineUnreachable, NotConverged, TimedOut, Unavailable
 
-_UNREACHABLE_TIMEOUT_S = 60.0  # how long all managers may be unreachable
-
-
-def follow_rollout(
-    client: EngineClient,
-    stack: str,
-    revision: int,
-    seen: Collection[str],
-    notify: Callable[[AnyEvent], None],
-    poller: Poller,
-    timeout_s: float | None = None,
-) -> bool:
-    """Wait until a deployment has succeeded, and notify of its progress and of failed tasks.
-
-    `seen` is what had ended before; see `list_ended`.  Without `timeout_s` only the managers'
-    timeout counts.
-
-    Returns:
-        Whether all domains answer. The managers do not wait for a domain that has never answered
-        unless the deployment changes its service.
-
-    Raises:
-        RolledBack: it failed, and all services have returned to the previous revision.
-        Unschedulable: the first deployment found no node; what it created was removed.
-        TimedOut: the first deployment took too long, and what it created was removed; or
-            `timeout_s` has passed.
-        NotConverged: it failed otherwise, or another client has deployed or removed the stack.
-    """
-    watch = RolloutWatch(client, stack, revision, seen, notify, poller)
-    began = poller.now()
-    while not watch.look():
-        if watch.was_reached and timeout_s is not None and poller.now() - began > timeout_s:
-            raise TimedOut(f"revision {revision} is not decided after {timeout_s:g} s")
-        poller.sleep(INTERVAL_S)
-    return not watch.has_silent_domain
+_UNREACHABLE_TIMEOUT_S: Final = 60.0
+"""How long all managers may be unreachable."""
 
 
 class RolloutWatch:
     """Takes single looks at a rollout, so that a caller can follow several side by side.
 
     Attributes:
-        was_reached: whether the managers have answered the last look.
-        is_up: whether all services ran then, although perhaps not yet for long enough.
-        has_silent_domain: whether a domain did not reach one of its tasks then.
+        is_up: whether all services ran at the last look, although perhaps not yet for long enough.
     """
 
     def __init__(
@@ -78,90 +43,114 @@ class RolloutWatch:
         client: EngineClient,
         stack: str,
         revision: int,
-        seen: Collection[str],
         notify: Callable[[AnyEvent], None],
         poller: Poller,
     ) -> None:
-        self.was_reached = False
+        """Follow the rollout of `revision`; 0 stands for the present one."""
         self.is_up = False
-        self.has_silent_domain = False
         self._client = client
         self._stack = stack
         self._revision = revision
-        self._seen = seen
         self._notify = notify
         self._poller = poller
         self._notified: Notified = {}
-        self._has_failed = False
+        self._is_undone = False
         self._reached_at = poller.now()
 
-    def look(self) -> bool:
-        """Notify of news, and return whether it has succeeded; raise as `follow_rollout` does."""
-        client = self._client
-        self.was_reached = False
+    def follow(self, service_ids: Collection[str], timeout_s: float) -> None:
+        """Wait for the outcome, and then for the domains that the rollout does not wait for.
+
+        Raises:
+            NotConverged: as for `look` and `converge`.
+        """
+        while not self.look():
+            self._poller.sleep(INTERVAL_S)
+        self._converge(service_ids, WaitOptions(timeout_s, stable_s=0), None)
+
+    def join(self, service_ids: Collection[str], waiting: WaitOptions, mark: Mark) -> None:
+        """Follow the rollout of another command, but with the time limits of this one."""
+        rollout = self._client.stack_rollout(self._stack)["Rollout"] or {}
+        began_s = self._poller.now()
+        is_open = rollout.get("State") in UNDECIDED
         try:
-            rollout = client.stack(self._stack).get("Rollout") or {}
-            if rollout.get("State") == "going back":
-                self._notify_failure_once(rollout)
-            services = read_progress(client, self._stack, self._seen)
-            notify_changes(services, self._notified, self._notify)
-        except NotFound:
-            raise NotConverged(f"stack {self._stack} was removed during the deployment") from None
+            while is_open and not self.look():
+                if self._poller.now() - began_s > waiting.timeout_s:
+                    number = self._revision
+                    raise TimedOut(
+                        f"revision {number} is not decided after {waiting.timeout_s:g} s"
+                    )
+                self._poller.sleep(INTERVAL_S)
+        except TimedOut:
+            if rollout["OnFailure"] == "atomic" or self._is_undone:
+                raise
+        else:
+            if is_open:
+                service_ids = self._without_pruned(service_ids)
+                stable_s = max(0, waiting.stable_s - rollout["Stable"] / 1e9)
+                waiting = msgspec.structs.replace(waiting, stable_s=stable_s)
+                mark = mark_now(self._client, service_ids)._replace(began=mark.began)
+        self._converge(service_ids, waiting, mark)
+
+    def look(self) -> bool:
+        """Notify of news, and return whether it has succeeded.
+
+        Raises:
+            RolledBack: it failed, and the services have returned to the previous revision.
+            Unschedulable: a task found no node, and nothing has returned.
+            TimedOut: it took too long, and nothing has returned.
+            NotConverged: it failed otherwise, or another client has deployed or removed the stack.
+        """
+        try:
+            shown = self._client.stack_rollout(self._stack)
         except EngineUnreachable, Unavailable:
             if self._poller.now() - self._reached_at > _UNREACHABLE_TIMEOUT_S:
                 raise
             return False
-        self.was_reached = True
         self._reached_at = self._poller.now()
-        self.is_up = not self._has_failed and all(service.facts.is_up for service in services)
-        self.has_silent_domain = any(service.facts.silent for service in services)
-        if rollout.get("Revision") != self._revision:
+        rollout = shown["Rollout"]
+        if rollout is None and not shown["HasServices"]:
+            raise NotConverged(f"stack {self._stack} was removed during the deployment")
+        if rollout is None or self._revision not in (0, rollout["Revision"]):
             raise NotConverged(f"another client deployed stack {self._stack} in the meantime")
-        if rollout["State"] == "held":
-            for warning in new_domain_warnings(services):
-                self._notify(warning)
-            for warning in unawaited_job_warnings(services, client.now_s):
-                self._notify(warning)
-            return True
-        if rollout["State"] not in UNDECIDED:
-            self._notify_failure_once(rollout)
-            raise _error_of(rollout)
-        return False
+        self._revision = rollout["Revision"]
+        if "Failure" in rollout and rollout["State"] != "failed":
+            self._notify_undoing(rollout)
+        notify_changes(shown["Services"], self._notified, self._notify)
+        phases = {service["Condition"]["Phase"] for service in shown["Services"]}
+        self.is_up = not self._is_undone and phases <= {"running", "completed"}
+        if rollout["State"] in (*UNDECIDED, "held"):
+            return bool(rollout["State"] == "held")
+        if self._is_undone:  # its task has been shown
+            rollout["Task"] = ""
+        if rollout["State"] == "stuck":
+            rollout["Failure"] = (
+                "failed"  # whatever the release has failed for, its rollback has too
+            )
+        is_back = rollout["State"] == "back" and rollout["Former"]
+        raise error_of(rollout, describe_end(rollout), is_undone=bool(is_back))
 
-    def _notify_failure_once(self, rollout: Json) -> None:
-        if not self._has_failed:
-            self._has_failed = True
-            _notify_failure(self._client, rollout, self._notify)
+    def _without_pruned(self, ids: Collection[str]) -> list[str]:
+        return [service["ID"] for service in self._client.services({"id": [*ids]})] if ids else []
 
+    def _notify_undoing(self, rollout: Json) -> None:
+        """Show the failed task once, before the rollback removes it."""
+        if self._is_undone:
+            return
+        self._is_undone = True
+        reason = rollout["Reason"]
+        for event in failure_events(self._client, rollout["Task"], reason):
+            self._notify(event)
+        if not rollout["IsLeft"]:
+            self._notify(WarningEvent(message=f"{reason}: {consequence(rollout)}"))
 
-def _notify_failure(
-    client: EngineClient, rollout: Json, notify: Callable[[AnyEvent], None]
-) -> None:
-    for event in _failure_details(client, rollout):
-        notify(event)
-    notify(WarningEvent(message=f"{rollout['Reason']}: {consequence(rollout['Former'])}"))
-
-
-def _failure_details(client: EngineClient, rollout: Json) -> list[FailureEvent]:
-    if not (task_id := rollout.get("Task")):
-        return []
-    try:
-        task = client.task(task_id)
-        name = client.service(task["ServiceID"])["Spec"]["Name"]
-    except NotFound:  # the managers have already removed what a first deployment had created
-        return removed_task_events(client, task_id, rollout["Reason"])
-    failed = failed_task(name, task)
-    if not task["Status"].get("Err"):  # it found no node, and lost that error when it was shut down
-        failed = failed._replace(reason=rollout["Reason"].removeprefix(f"{name}: "))
-    return list(failure_events(client, [failed]))
-
-
-def _error_of(rollout: Json) -> NotConverged:
-    former = rollout["Former"]
-    reason = rollout["Reason"]
-    if rollout["State"] == "stuck":
-        return NotConverged(reason)
-    if former:
-        return RolledBack(f"{reason}; all services are back at revision {former}")
-    kinds = {"unschedulable": Unschedulable, "timed out": TimedOut}
-    return kinds.get(rollout["Failure"], NotConverged)(f"{reason}; what it had created was removed")
+    def _converge(self, ids: Collection[str], waiting: WaitOptions, mark: Mark | None) -> None:
+        converge(
+            self._client,
+            ids,
+            waiting,
+            self._notify,
+            self._poller,
+            mark=mark,
+            is_deployment=True,
+            notified=self._notified,
+        )

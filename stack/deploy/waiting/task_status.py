@@ -1,11 +1,8 @@
-"""Reads the status of tasks as the API lists them.
-
-`stack.deploy.waiting.progress` judges whole services by it. Listings need only this module.
-"""
+"""Reads the status of tasks and updates as the API lists them."""
 
 from collections.abc import Iterable
 
-from stack.engine.payloads import Task
+from stack.engine.payloads import Service, Task
 from stack.engine_api.task_states import ENDED
 
 
@@ -17,6 +14,11 @@ def has_ended(task: Task) -> bool:
 def state_of(task: Task) -> str:
     """Return the state that a task has reached; "" if it has no status."""
     return task.get("Status", {}).get("State", "")
+
+
+def update_state(service: Service) -> str:
+    """Return the state of a service's last update; "" if it has had none."""
+    return str((service.get("UpdateStatus") or {}).get("State", ""))
 
 
 def by_age(tasks: Iterable[Task]) -> list[Task]:

@@ -8,8 +8,7 @@ import re
 from collections.abc import Collection, Sequence
 
 from stack.deploy.waiting.after_restores import changes_reader_of_dump
-from stack.deploy.waiting.deployment_status import stack_state
-from stack.deploy.waiting.progress import past_rollback, update_state
+from stack.deploy.waiting.task_status import update_state
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Service
 from stack.engine_api.rollout_rules import (
@@ -38,7 +37,7 @@ def add_way_back(
     service, unless that service's update is paused.
     """
     if isinstance(error, NotConverged) and not isinstance(error, RolledBack):
-        for line in way_back(client, stack, {task.service for task in error.failed}, changed):
+        for line in way_back(client, stack, error.services, changed):
             error.add_note(line)
 
 
@@ -59,28 +58,6 @@ def way_back(
         return _commands(client, stack, services) if services else []
     except StackError:
         return []
-
-
-def harmless_rollbacks(
-    client: EngineClient, stack: str, services: Sequence[Service]
-) -> list[Service]:
-    """Return the services that were rolled back, yet are as the newest revision wants them.
-
-    Any other rollback has undone the last deployment. On a server without revisions that cannot be
-    told, so no rollback counts as harmless.
-    """
-    back = [service for service in services if past_rollback(service)]
-    number = stack_state(client, stack).get("Revision") if back else 0
-    if not number:
-        return []
-    newest = client.stack_revision(stack, number, present=True)
-    wanted, present = (
-        {spec["Name"]: {**spec, "Mode": None} for spec in newest[member]}  # scaling undoes nothing
-        for member in ("Specs", "PresentSpecs")
-    )
-    undone = {name for name, spec in wanted.items() if present.get(name) != spec}
-    undone |= {*newest["ChangedVariables"], *newest.get("ChangedHidden", ())}
-    return [service for service in back if service["Spec"]["Name"] not in undone]
 
 
 def service_rollback(name: str) -> str:

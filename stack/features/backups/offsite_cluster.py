@@ -9,7 +9,7 @@ from stack.console.terminal import say
 from stack.console.volume_jobs import follow_job
 from stack.deploy.options import WaitOptions
 from stack.deploy.poller import Poller
-from stack.deploy.waiting.converge import converge, list_ended
+from stack.deploy.waiting.converge import converge
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, node_name
 from stack.errors import NotConverged, StackError
@@ -118,6 +118,6 @@ def _wait_for_dumps(client: EngineClient, readers: Collection[str]) -> None:
     ids = [one["ID"] for one in client.services({}) if one["Spec"]["Name"] in readers]
     waiting = WaitOptions(timeout_s=_DUMP_TIMEOUT_S, stable_s=0)
     try:
-        converge(client, "", ids, list_ended(client, "", ids), waiting, lambda _: None)
+        converge(client, ids, waiting, lambda _: None)
     except NotConverged as error:
         raise StackError(f"the cluster is restored, but a dump is not read yet: {error}") from error

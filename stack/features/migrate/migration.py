@@ -14,7 +14,7 @@ from stack.console.confirmation import confirm
 from stack.console.output.deploy_output import Output
 from stack.console.terminal import say
 from stack.deploy.options import WaitOptions
-from stack.deploy.waiting.converge import converge, list_ended
+from stack.deploy.waiting.converge import converge
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Node
 from stack.engine_api import proxy
@@ -314,7 +314,7 @@ class Migration:
         client = self._client()
         ids = [one["ID"] for one in client.services({"label": stack_label(stack)})]
         waiting = WaitOptions(self._request.timeout_s, stable_s=0.0)
-        converge(client, stack, ids, list_ended(client, stack), waiting, Output().show)
+        converge(client, ids, waiting, Output().show)
 
     def _say_what_follows(self, records: Sequence[Record]) -> None:
         say(f"  {self._command} --undo      returns to Compose, on the current data")

@@ -6,7 +6,7 @@ the steps of a single project.
 """
 
 import contextlib
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from stack.compose.types import Network
@@ -14,8 +14,6 @@ from stack.console.command_context import print_warnings
 from stack.console.output.deploy_output import Output
 from stack.console.terminal import say
 from stack.deploy.poller import INTERVAL_S, Poller
-from stack.deploy.waiting.converge import list_ended
-from stack.deploy.waiting.deployment_status import last_rollout
 from stack.deploy.waiting.proxy_delivery import specs_of, wait_for_routes
 from stack.deploy.waiting.rollout import RolloutWatch
 from stack.engine_api.losses import LossKind
@@ -176,21 +174,16 @@ def _carry_out(
         watches = _follow(watches, until_up=True)
         for switch in (one for one in switches if one.stage == stage):
             project = switch.facts.compose.name
-            ended_before = list_ended(server.client, project)
             switch.deploy()
-            watches.append(_watch(server, project, ended_before))
+            watches.append(_watch(server, project))
     _follow(watches, until_up=False)
     for project in server.projects:
         specs = specs_of(server.client.services({"label": stack_label(project)}))
         wait_for_routes(server.client, specs, server.timeout_s, Poller(), Output().show)
 
 
-def _watch(server: Server, project: str, ended_before: Collection[str]) -> RolloutWatch:
-    rollout = last_rollout(server.client, project)
-    if not rollout:
-        raise NotConverged(f"stack {project} was removed during the deployment")
-    revision = rollout["Revision"]
-    return RolloutWatch(server.client, project, revision, ended_before, Output().show, Poller())
+def _watch(server: Server, project: str) -> RolloutWatch:
+    return RolloutWatch(server.client, project, 0, Output().show, Poller())
 
 
 def _follow(watches: Sequence[RolloutWatch], *, until_up: bool) -> list[RolloutWatch]:
@@ -216,7 +209,7 @@ def _has_succeeded(server: Server) -> bool:
             return False
     say(phases.DEPLOYING)
     with contextlib.suppress(NotConverged):
-        _follow([_watch(server, project, ()) for project in server.projects], until_up=False)
+        _follow([_watch(server, project) for project in server.projects], until_up=False)
         return True
     return False
 

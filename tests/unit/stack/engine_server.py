@@ -155,6 +155,8 @@ class EngineServer:
                     for one in self.services.values()
                     if _labelled(one["Spec"], filters)
                 ]
+            case "GET", ["stackyard", "wait"] if not self.is_swarm:
+                return self._verdict(query)
             case "GET", ["services", name]:
                 return self._service(name)
             case "POST", ["services", "create"]:
@@ -433,7 +435,25 @@ class EngineServer:
             if task["ServiceID"] == service["ID"] and not task.get("old")
         ]
         running = sum(1 for task in tasks if task["Status"]["State"] == "running")
-        return {**service, "ServiceStatus": {"RunningTasks": running, "DesiredTasks": len(tasks)}}
+        done = sum(task["Status"]["State"] in ("running", "complete") for task in tasks)
+        condition = {"Phase": "running" if done == len(tasks) else "starting", "Running": done, "Wanted": len(tasks),
+                     "Former": 0, "IsJob": False, "WaitsFor": "", "Wait": 0, "Warnings": []}  # fmt: skip
+        counts = {"RunningTasks": running, "DesiredTasks": len(tasks)}
+        return {"Condition": condition, **service, "ServiceStatus": counts}
+
+    def _verdict(self, query: dict[str, str]) -> Json:
+        """Fail for a task with an error, and time out at once for any other that does not run."""
+        ids = query.get("services", "").split(",")
+        services = [self._with_status(self.services[key]) for key in ids if key in self.services]
+        verdict: Json = {"State": "succeeded"}
+        for task in self.tasks:
+            status = task["Status"]
+            is_well = task.get("old") or status["State"] in ("running", "complete")
+            if task["ServiceID"] in ids and not is_well:
+                name = self.services[task["ServiceID"]]["Spec"]["Name"]
+                verdict = {"State": "failed", "Failure": "failed" if "Err" in status else "timed out",
+                           "Reason": f"{name}: {status.get('Err', 'not running')}", "Culprits": [name], "Task": task["ID"]}  # fmt: skip
+        return {"Began": 1, "Since": 1, "Services": services, "Verdict": verdict}
 
     def _fits(self, task: Json, filters: dict[str, list[str]]) -> bool:
         if "id" in filters and task["ID"] not in filters["id"]:

@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from cluster.commands.stack_revisions import services_of_stack
+from cluster.conditions.condition import is_done
 from cluster.errors import FailedPrecondition
 from cluster.features.backups.rules.anonymous import anonymous_with
 from cluster.features.backups.rules.default_policy import undecided_in, with_data_to_keep
@@ -22,13 +23,12 @@ from cluster.locality.storage import StorageMap, storage_map, uses_of
 from cluster.model.ids import ServiceId
 from cluster.model.meta import Meta
 from cluster.model.services.service import Service
-from cluster.model.stack import Rollout, StackRevision, archived_name, stack_of
+from cluster.model.stack import StackRevision, archived_name, stack_of
 from cluster.model.tasks.anonymous_volumes import with_anonymous
 from cluster.model.tasks.task_work import has_worked
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volumes.backup_pin import BackupPin
 from cluster.orchestrator.outdated_tasks import present_tasks
-from cluster.orchestrator.rollout_outcome import service_facts
 from cluster.orchestrator.scheduled_services import is_scheduled
 from cluster.orchestrator.update_failures import is_rollback
 from cluster.store.backup_pins import pins_in
@@ -225,6 +225,4 @@ def _is_steady(state: ClusterState, service: Service, now: Timestamp) -> bool:
 
 
 def _is_unfinished(state: ClusterState, service: Service) -> bool:
-    ever = Rollout(revision=0, former=0, began_at=Timestamp(0), timeout_ns=0, stable_ns=0)
-    is_done = service_facts(state, service, ever, Timestamp(0)).without_new_domains().is_done
-    return is_rollback(service.update_status) or not is_done
+    return is_rollback(service.update_status) or not is_done(state, service)

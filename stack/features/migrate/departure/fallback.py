@@ -4,7 +4,6 @@ It continues from any state that the `record` allows, and can itself be repeated
 """
 
 import tempfile
-from collections.abc import Collection
 from functools import partial
 from pathlib import Path
 
@@ -13,7 +12,7 @@ from stack.console.output.deploy_output import Output
 from stack.console.terminal import say
 from stack.deploy.options import WaitOptions
 from stack.deploy.stopping.service_stops import change_service
-from stack.deploy.waiting.converge import converge, list_ended
+from stack.deploy.waiting.converge import converge
 from stack.deploy.waiting.task_status import has_ended
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
@@ -43,12 +42,11 @@ def fall_back(server: Server, clients: Clients, departure: Departure) -> None:
         else:
             _keep_directories(departure)
         departure = record.store(departure, phase="in cluster")  # no copy may be read again
-    ended_before = {stack: list_ended(client, stack) for stack, client in clients.items()}
     resumed = [stack for stack, client in clients.items() if _resume(client, stack, departure)]
     if resumed:
         say(phases.RESUMING)
     for stack in resumed:
-        _wait(clients[stack], stack, ended_before[stack], server.timeout_s)
+        _wait(clients[stack], stack, server.timeout_s)
     _move_back(server, departure)
     for stack, client in clients.items():
         for service in client.services({"label": stack_label(stack)}):
@@ -56,7 +54,7 @@ def fall_back(server: Server, clients: Clients, departure: Departure) -> None:
             if rules := departure.placements.get(name):
                 change_service(client, name, partial(service_changes.set_placement, rules=rules))
         if departure.homes:
-            _wait(client, stack, ended_before[stack], server.timeout_s)
+            _wait(client, stack, server.timeout_s)
     for directory in departure.directories.values():
         copies.remove_directory(directory)
     record.remove(departure)
@@ -93,11 +91,11 @@ def _resume(client: EngineClient, stack: str, departure: Departure) -> bool:
     return is_stopped
 
 
-def _wait(client: EngineClient, stack: str, ended: Collection[str], timeout_s: float) -> None:
+def _wait(client: EngineClient, stack: str, timeout_s: float) -> None:
     service_ids = [one["ID"] for one in client.services({"label": stack_label(stack)})]
     waiting = WaitOptions(timeout_s, stable_s=0.0)
     try:
-        converge(client, stack, service_ids, ended, waiting, Output().show)
+        converge(client, service_ids, waiting, Output().show)
     except (
         StackError
     ) as error:  # it may not have worked before either, and the cluster keeps trying

@@ -1,7 +1,6 @@
-"""Says why a service does not serve although its containers start or run; pure.
+"""Says why a service does not serve although its containers start or run, for `condition`.
 
-The API, the doctor and the metrics all report this one judgement. Tasks that cannot start or that
-crash are left to the rules for deployments, unless a dependency is down (`dependency_outages`).
+Tasks that cannot start or that crash are left to that module, unless a dependency is down.
 
 A *site* is a service with a domain or a published port. A task is *faulty* if it fails its health
 check, or if the port of a domain is closed and no ordinary start explains that.
@@ -11,62 +10,46 @@ from collections import defaultdict
 from collections.abc import Callable, Sequence
 from itertools import takewhile
 from operator import attrgetter
-from typing import Final, Literal, NamedTuple
+from typing import Final
 
+from cluster.conditions.progress import PORT_CLOSED, recent
+from cluster.conditions.reasons import Reason
+from cluster.conditions.task_signs import (
+    awaits_restore,
+    has_check_error,
+    is_unplaced,
+    was_replaced_as_unhealthy,
+)
 from cluster.locality.service_needs import EXCUSING, REQUIRED
-from cluster.model.ids import NodeId
 from cluster.model.messages.diagnosis import Severity
 from cluster.model.services.service import Service
+from cluster.model.tasks.explanations import explain
 from cluster.model.tasks.task import Task
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.orchestrator.dependency_outages import root_outages
 from cluster.orchestrator.outdated_tasks import present_tasks
 from cluster.orchestrator.restart_policy import policy_of
-from cluster.store.outages import live_tasks
+from cluster.store.outages import live_tasks, working_tasks
 from cluster.store.service_domains import domains_of
 from cluster.store.state import ClusterState
 from cluster.store.unsteady_nodes import FLAPPING, bad_pairs, is_flapping
-from stack.engine_api import phrases
-from stack.engine_api.docker_phrases import NO_SUITABLE_NODE, UNHEALTHY
+from stack.engine_api.conditions import ReasonCode
 from stack.engine_api.extensions import dependencies_of, routes_of
 from stack.engine_api.rollout_rules import STOPPED_FROM_OUTSIDE
-from stack.engine_api.task_errors import explain, is_of_check, is_with_offer
 from stack.engine_api.well_known import STOPPED_LABEL
-
-MINUTES: Final = 10
-"""For so many minutes a task's failure counts, even if its replacement runs."""
 
 SLOW_START_NS: Final = 120 * SECOND_NS
 """An ordinary start opens its port within this time."""
 
 _REPEATED: Final = 2
-"""So many ends of one replica within `MINUTES` are no accident."""
+"""So many ends of one replica within ten minutes are no accident."""
 
 _ASK_DOCTOR: Final = "see what to do: `stack cluster doctor`"
 
-ProblemKind = Literal["dependency", "unhealthy", "port", "exits", "replaced", "starting", "node"]
 
-
-class ServiceProblem(NamedTuple):
-    """What is wrong with a service.
-
-    Attributes:
-        severity: "error" if no task is well, and "note" if the service may be serving as intended.
-        summary: follows the name of the service, and quotes no output of a container.
-        cause: may quote such output.
-    """
-
-    kind: ProblemKind
-    severity: Severity
-    summary: str
-    cause: str = ""
-    remedy: str = ""
-    node_id: NodeId = NodeId("")
-
-
-def service_problem(state: ClusterState, service: Service, now: Timestamp) -> ServiceProblem | None:
-    """Return the present problem of a service; it names only services that `state` has."""
+def fault_of(state: ClusterState, service: Service, now: Timestamp) -> Reason | None:
+    """Return the present fault of a service; it names only services that `state` has."""
     spec = service.spec
     if spec.is_stopped or spec.is_job or service.timetable is not None:
         return None
@@ -80,14 +63,6 @@ def service_problem(state: ClusterState, service: Service, now: Timestamp) -> Se
     if not state.nodes.count("unsteady", ""):
         return own
     return _bad_path(state, service, own) or own or _flapping_node(state, service, now)
-
-
-def was_replaced_as_unhealthy(task: Task) -> bool:
-    """Whether a task has had to make way for a new one while it failed its health check."""
-    if not task.is_restarted or task.is_wanted:
-        return False
-    error = task.status.error
-    return UNHEALTHY in error or (task.is_proven and phrases.NOT_HEALTHY_YET.begins(error))
 
 
 class _Replicas:
@@ -105,9 +80,9 @@ class _Replicas:
         self._has_domain = any(route.port for route in routes_of(service.spec.labels))
         self._log_advice = f"look for the cause in its log: `stack logs {service.spec.name}`"
 
-    def problem(self) -> ServiceProblem | None:
+    def problem(self) -> Reason | None:
         """Return the problem that explains the most."""
-        if not self._live or any(NO_SUITABLE_NODE in task.status.error for task in self._live):
+        if not self._live or any(map(is_unplaced, self._live)):
             return None  # the reason for a missing task comes first
         found = [
             self._down_dependency(),
@@ -122,7 +97,17 @@ class _Replicas:
 
     @property
     def _severity(self) -> Severity:
-        return "warning" if self._well else "error"
+        """A replica that does not work is an error, like one that has crashed."""
+        spec = self._service.spec
+        wanted = len(self._places) if spec.is_global else spec.replicas
+        working = {task.place for task in working_tasks(self._state, self._service)}
+        return "warning" if self._well and len(working) >= wanted else "error"
+
+    def _reason(
+        self, code: ReasonCode, summary: str, cause: str, remedy: str, task: Task | None
+    ) -> Reason:
+        reason = Reason(code, self._severity, summary, cause, remedy, is_degraded=bool(self._well))
+        return reason._replace(task_id=task.id, node_id=task.node_id) if task else reason
 
     def _is_faulty(self, task: Task) -> bool:
         status = task.status
@@ -142,7 +127,7 @@ class _Replicas:
 
     def _recent_ends(self) -> list[list[Task]]:
         """Return each replica's tasks of the present spec that have ended lately, newest first."""
-        since = self._now - MINUTES * 60 * SECOND_NS
+        since = recent(self._now).since
         by_place = defaultdict(list)
         present = present_tasks(self._state, self._service)
         for task in sorted(present, key=lambda task: task.meta.created_at, reverse=True):
@@ -159,13 +144,13 @@ class _Replicas:
         """Return the most tasks of one replica that have lately ended in one way, in a row."""
         return max((list(takewhile(counts, ends)) for ends in self._ends), key=len, default=[])
 
-    def _down_dependency(self) -> ServiceProblem | None:
+    def _down_dependency(self) -> Reason | None:
         last_ends = self._last_ends()
         if any(task.status.state is TaskState.REJECTED for task in last_ends):
             return None  # no dependency is to blame for a missing image
         ended = [task for task in last_ends if _has_given_up(task)]
         is_failing = bool(self._faulty or ended)
-        is_waiting = any(is_of_check(task.status.error) for task in self._live)
+        is_waiting = any(map(has_check_error, self._live))
         if not (is_failing or is_waiting or self._has_domain or self._service.spec.ports):
             return None
         # An address may be of something dispensable, so it raises no alarm by itself.
@@ -174,20 +159,21 @@ class _Replicas:
             return None
         outage = outages[0]
         name = outage.service.spec.name
-        severity: Severity = "warning" if outage.is_failure else "note"
-        if is_failing:
-            severity = self._severity
         summary = f"needs {name}, which {outage.condition}"
         if len(outages) > 1:
             summary += f" (and {len(outages) - 1} more)"
         # A crash may have a cause of its own, so it is not left out like a check.
-        crashes = (task.status.error for task in ended if not is_of_check(task.status.error))
+        crashes = (task.status.error for task in ended if not has_check_error(task))
         crash = next(filter(None, crashes), "")
         cause = f"its own last error is: {crash}" if crash else ""
         remedy = _remedy_for(self._state, outage.service)
-        return ServiceProblem("dependency", severity, summary, cause, remedy)
+        names = tuple(outage.service.spec.name for outage in outages)
+        reason = self._reason("dependency", summary, cause, remedy, None)._replace(services=names)
+        if is_failing:
+            return reason
+        return reason._replace(severity="warning" if outage.is_failure else "note")
 
-    def _failed_checks(self) -> ServiceProblem | None:
+    def _failed_checks(self) -> Reason | None:
         tasks = [task for task in self._faulty if task.status.failed_check is not None]
         if not tasks:
             return None
@@ -199,34 +185,33 @@ class _Replicas:
         elif _is_in_first_start(task):
             summary += ", and is left running, as it has data and has not passed a check yet"
             remedy = f"wait if it is importing or recovering its data, or else {remedy}"
-        cause = explain(task.status.error).cause
-        return ServiceProblem("unhealthy", self._severity, summary, cause, remedy, task.node_id)
+        cause = explain(task.status).cause
+        return self._reason("unhealthy", summary, cause, remedy, task)
 
-    def _exits(self) -> ServiceProblem | None:
+    def _exits(self) -> Reason | None:
         if not self._has_domain or self._service.spec.task_template.restart_policy is None:
-            return None  # without a policy, `ServiceFacts.loops` has better advice
+            return None  # without a policy, the reason "loop" has better advice
         tasks = self._longest_series(_is_restarted_after_success)
         if len(tasks) < _REPEATED:
             return None
-        # Some servers end on purpose, as after a number of requests.
-        severity = "note" if tasks[0].place in self._well else self._severity
         summary = "keeps ending with exit code 0, and is started again"
         cause = next((task.status.error for task in self._live if task.status.closed_ports), "")
-        return ServiceProblem("exits", severity, summary, cause, self._log_advice, tasks[0].node_id)
+        reason = self._reason("exits", summary, cause, self._log_advice, tasks[0])
+        # Some servers end on purpose, as after a number of requests.
+        return reason._replace(severity="note") if tasks[0].place in self._well else reason
 
-    def _closed_ports(self) -> ServiceProblem | None:
+    def _closed_ports(self) -> Reason | None:
         tasks = [task for task in self._faulty if task.status.closed_ports]
         if not tasks:
             return None
         task = tasks[-1]
         port = task.status.closed_ports[0]
         share = self._share([one for one in tasks if port in one.status.closed_ports])
-        summary = f"{phrases.PORT_CLOSED}{port} in {share}"
-        cause = phrases.PORT_CLOSED.after(task.status.error).partition(": ")[2]
-        remedy = self._log_advice
-        return ServiceProblem("port", self._severity, summary, cause, remedy, task.node_id)
+        summary = f"{PORT_CLOSED}{port} in {share}"
+        cause = task.status.error.removeprefix(f"{PORT_CLOSED}{port}").removeprefix(": ")
+        return self._reason("port", summary, cause, self._log_advice, task)
 
-    def _replacements(self) -> ServiceProblem | None:
+    def _replacements(self) -> Reason | None:
         tasks = self._longest_series(was_replaced_as_unhealthy)
         summary = "keeps being replaced as unhealthy"
         if len(tasks) < _REPEATED:
@@ -234,13 +219,12 @@ class _Replicas:
             summary = f"is being replaced as unhealthy in {self._share(tasks)}"
         if not tasks:
             return None
-        cause = explain(tasks[0].status.error).cause
-        remedy = self._log_advice
-        return ServiceProblem("replaced", self._severity, summary, cause, remedy, tasks[0].node_id)
+        cause = explain(tasks[0].status).cause
+        return self._reason("replaced", summary, cause, self._log_advice, tasks[0])
 
-    def _start_after_fence(self) -> ServiceProblem | None:
+    def _start_after_fence(self) -> Reason | None:
         """Describe the new task after a failover, as the old one's error explains nothing now."""
-        fenced = {one.place for one in self._last_ends() if phrases.FENCED.is_in(one.status.error)}
+        fenced = {task.place for task in self._last_ends() if task.status.reason == "fenced"}
         starting = (task for task in self._live if task.status.state is TaskState.STARTING)
         task = next((task for task in starting if task.place in fenced), None)
         if task is None:
@@ -248,21 +232,19 @@ class _Replicas:
         summary = "is starting again"
         cause = task.status.error
         remedy = f"wait if it is recovering its data, or else {self._log_advice}"
-        return ServiceProblem("starting", self._severity, summary, cause, remedy, task.node_id)
+        return self._reason("starting", summary, cause, remedy, task)
 
-    def _start(self) -> ServiceProblem | None:
+    def _start(self) -> Reason | None:
         task = next((task for task in self._live if task.status.closed_ports), None)
         if task is None:
             return None
-        return ServiceProblem("starting", "note", "is starting", task.status.error)
+        return Reason("starting", "note", "is starting", task.status.error)
 
     def _share(self, tasks: Sequence[Task]) -> str:
         return f"{len(tasks)} of {len(self._live)} tasks"
 
 
-def _bad_path(
-    state: ClusterState, service: Service, own: ServiceProblem | None
-) -> ServiceProblem | None:
+def _bad_path(state: ClusterState, service: Service, own: Reason | None) -> Reason | None:
     """Name a bad path at a node of the service, as the likely cause of its `own` problem too."""
     pairs = bad_pairs(state)
     nodes = {task.node_id for task in live_tasks(state, service) if task.networks} if pairs else ()
@@ -272,24 +254,25 @@ def _bad_path(
     path = f"{pair.node.shown_name} {pair.text}"
     if own is not None and own.severity != "note":
         return own._replace(summary=f"{own.summary}, while {path}")
-    return ServiceProblem("node", "warning", f"is affected, as {path}", remedy=_ASK_DOCTOR)
+    summary = f"is affected, as {path}"
+    return Reason("node", "warning", summary, remedy=_ASK_DOCTOR, node_id=pair.node.id)
 
 
-def _flapping_node(state: ClusterState, service: Service, now: Timestamp) -> ServiceProblem | None:
+def _flapping_node(state: ClusterState, service: Service, now: Timestamp) -> Reason | None:
     flapping = [node for node in state.nodes.find("unsteady", "") if is_flapping(node, now)]
     nodes = {task.node_id for task in live_tasks(state, service)} if flapping else ()
     node = next((node for node in flapping if node.id in nodes), None)
     if node is None:
         return None
     summary = f"has a task on {node.shown_name}, which {FLAPPING}"
-    return ServiceProblem("node", "note", summary, remedy=_ASK_DOCTOR, node_id=node.id)
+    return Reason("node", "note", summary, remedy=_ASK_DOCTOR, node_id=node.id)
 
 
 def _remedy_for(state: ClusterState, dependency: Service) -> str:
     spec = dependency.spec
     if any(task.status.runs_init_scripts for task in live_tasks(state, dependency)):
         return f"wait for them to end: `stack logs {spec.name}` shows how far they are"
-    if any(is_with_offer(task.status.error) for task in live_tasks(state, dependency)):
+    if any(map(awaits_restore, live_tasks(state, dependency))):
         return ""  # the one next step is shown with that service
     if not spec.is_stopped:
         return f"see why: `stack service ps {spec.name}`"
