@@ -321,7 +321,7 @@ class Progress:
             if _is_rejected(task):
                 return task.status.message != REJECTED_BY_ENFORCER
             stays_ended = self.may_end and task.status.state is TaskState.COMPLETE
-            is_final = is_last or stays_ended or task_signs.lacks_program(task)
+            is_final = is_last or stays_ended or task.status.reason == "no-program"
             return task_signs.has_failed(task) and is_final
 
         return list(filter(is_hopeless, self.ended))

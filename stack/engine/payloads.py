@@ -51,6 +51,7 @@ class Service(TypedDict, total=False):
     PreviousSpec: Json
     Endpoint: Json
     UpdateStatus: UpdateStatus
+    Condition: NotRequired[Json]
     ServiceStatus: ServiceStatus
     AnsweredDomains: list[str]  # only with ServiceStatus
     JobStatus: JobStatus

@@ -68,7 +68,7 @@ class Stack:
                 )
             )
         tx = Transaction(model.state, model.now)
-        deployment = Deployment(services=tuple(wanted), atomic=watch, **more)
+        deployment = Deployment(services=tuple(wanted), watch=watch, **more)
         deploy_stack(tx, "shop", deployment, model.new_id)
         model._commit(tx)
         model.settle()

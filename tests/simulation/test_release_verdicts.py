@@ -97,7 +97,7 @@ class Site(ClusterModel):
         if known := self.state.service_by_name(name):
             wanted = replace(wanted, service_id=known.id, version=known.meta.version)
         tx = Transaction(self.state, self.now)
-        deploy_stack(tx, "shop", Deployment(services=(wanted,), atomic=watch), self.new_id)
+        deploy_stack(tx, "shop", Deployment(services=(wanted,), watch=watch), self.new_id)
         self._commit(tx)
         self.settle()
 

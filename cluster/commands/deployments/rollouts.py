@@ -261,7 +261,7 @@ def _has_former_tasks(state: ClusterState, network_id: NetworkId, name: str) -> 
         try:
             wanted = networks_to_join(state, spec.task_template, spec.endpoint_spec)
         except ClusterError:  # one of them was removed
-            return None
+            return False
         return network_id not in {network.id for network in wanted}
 
     return any(

@@ -140,7 +140,7 @@ def _of_port(
     tasks = live_tasks(state, service)
     answers = any(task.answers_on(port) for task in tasks)
     is_silent = not any(one.is_serving and port not in one.status.closed_ports for one in tasks)
-    if cause is not None and cause.code == "dependency":
+    if cause is not None and cause.severity and cause.code == "dependency":
         severity = "warning" if is_silent and cause.severity == "note" else cause.severity
         return DomainProblem(severity, is_silent, cause.summary, cause.remedy)
     if answers:

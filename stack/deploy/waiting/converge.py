@@ -13,7 +13,7 @@ from stack.deploy.options import WaitOptions
 from stack.deploy.poller import Poller
 from stack.deploy.waiting.schedule_status import schedule_line
 from stack.engine.client import EngineClient
-from stack.engine.payloads import Json
+from stack.engine.payloads import Json, Service
 from stack.engine_api.rollout_rules import LONGEST_ROLLOUT_S
 from stack.errors import NotConverged, RolledBack, TimedOut, Unschedulable
 
@@ -101,7 +101,7 @@ def error_of(failure: Json, message: str, *, is_undone: bool) -> NotConverged:
     return kind(message, failure["Task"], tuple(failure["Culprits"]))
 
 
-def notify_changes(services: Iterable[Json], notified: Notified, notify: Notify) -> None:
+def notify_changes(services: Iterable[Service], notified: Notified, notify: Notify) -> None:
     """Notify of progress and warnings that are not yet in `notified`, and add them to it."""
     for service in services:
         warnings = service["Condition"]["Warnings"]
@@ -112,7 +112,7 @@ def notify_changes(services: Iterable[Json], notified: Notified, notify: Notify)
                 notify(event)
 
 
-def event_of(service: Json) -> ServiceEvent:
+def event_of(service: Service) -> ServiceEvent:
     """Return the condition of a service as an event."""
     condition = service["Condition"]
     return ServiceEvent(

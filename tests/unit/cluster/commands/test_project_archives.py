@@ -81,7 +81,7 @@ def test_the_revision_that_an_atomic_deployment_returns_to_stays() -> None:
     cluster, size = Cluster(), MOST_BYTES * 3 // 4
     deploy(cluster, 1, size)
     for number in (2, 3):
-        deploy(cluster, number, size, atomic=Watch(timeout=10**12, stable=0))
+        deploy(cluster, number, size, watch=Watch(timeout=10**12, stable=0))
     assert cluster.numbers() == [1, 2, 3]
 
 

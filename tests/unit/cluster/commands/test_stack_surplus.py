@@ -40,7 +40,7 @@ def test_surplus_objects_are_named_by_id_or_name_even_repeatedly(cluster: Cluste
     a, b = (cluster.service(name).id for name in (A, B))
     network = cluster.state.network_by_name(NET)
     assert network is not None
-    cluster.deploy(atomic=watch((B, b), (NET, network.id)), giving_way=(A, a, A))
+    cluster.deploy(watch=watch((B, b), (NET, network.id)), giving_way=(A, a, A))
     assert cluster.state.service_by_name(A) is None
     assert rollout(cluster).surplus_services == (b,)
     assert rollout(cluster).surplus_networks == (network.id,)
@@ -97,7 +97,7 @@ def test_a_surplus_network_stays_until_tasks_of_removed_services_have_left_it(
     nothing = ServiceMode(replicated=ReplicatedMode(replicas=0))
     cluster.deploy(cluster.again(B, replace(service(B), mode=nothing)))
     with_task(cluster, A)
-    cluster.deploy(giving_way=(A,), atomic=watch((), (NET,)))
+    cluster.deploy(giving_way=(A,), watch=watch((), (NET,)))
     reconcile_rollouts(cluster)
     reconcile_rollouts(cluster)
     assert rollout(cluster).is_pruning
@@ -118,7 +118,7 @@ def test_a_surplus_network_stays_until_replaced_tasks_have_left_it(
     cluster.deploy(
         cluster.again(A, changed),
         cluster.again(B, replace(service(B), mode=nothing)),
-        atomic=watch((), (NET,)),
+        watch=watch((), (NET,)),
     )
     reconcile_rollouts(cluster)
     reconcile_rollouts(cluster)
@@ -131,7 +131,7 @@ def test_a_surplus_network_stays_until_replaced_tasks_have_left_it(
 
 def test_a_stack_that_is_entirely_surplus_is_removed(cluster: Cluster) -> None:
     with_task(cluster, A)
-    cluster.deploy(atomic=watch((A, B), (NET,)))
+    cluster.deploy(watch=watch((A, B), (NET,)))
     reconcile_rollouts(cluster)
     assert not list(cluster.state.services)
     end_task(cluster)
@@ -144,5 +144,5 @@ def test_a_stack_that_is_entirely_surplus_is_removed(cluster: Cluster) -> None:
 def test_one_unknown_name_rejects_the_whole_deployment(cluster: Cluster) -> None:
     before = cluster.state
     with pytest.raises(ClusterError):
-        cluster.deploy(giving_way=(A,), atomic=watch(("nobody",)))
+        cluster.deploy(giving_way=(A,), watch=watch(("nobody",)))
     assert cluster.state is before
