@@ -43,6 +43,8 @@ class OutdatedCheck:
         """Whether the task must be replaced."""
         if task.meta.created_at < self._updated_at:
             return True
+        if task.spec_version < self._service.skipped_version:
+            return True  # a restore may have undone the work of a job whose release went back
         if task.spec_version == self._service.spec_version:
             return False
         if task.status.message == COMPLETED_FOR_GOOD and not self._may_complete:

@@ -100,7 +100,7 @@ def plan(state: ClusterState, former: StackRevision, rollout: Rollout) -> Return
         replace(former, services=tuple(specs.values()), logins=tuple(logins)),
         kept=tuple(sorted(names)),
         jobs=tuple(sorted(jobs - unchanged)),
-        awaited=tuple(sorted(specs.keys() - set(rollout.failing))),
+        awaited=tuple(sorted(specs.keys() - names - set(rollout.failing))),
     )
 
 

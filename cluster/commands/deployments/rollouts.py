@@ -84,6 +84,7 @@ class Rollouts:
             "Stack.revision",
             "Stack.rollout",
             "Task.desired_state",
+            "Task.status",
         }
     )
 
