@@ -31,11 +31,12 @@ from cluster.orchestrator.dependency_outages import root_outages
 from cluster.orchestrator.outdated_tasks import present_tasks
 from cluster.orchestrator.restart_policy import policy_of
 from cluster.store.outages import live_tasks, working_tasks
-from cluster.store.service_domains import domains_of
+from cluster.store.service_domains import domains_of, looping_domains
 from cluster.store.state import ClusterState
 from cluster.store.unsteady_nodes import FLAPPING, bad_pairs, is_flapping
 from stack.engine_api.conditions import ReasonCode
 from stack.engine_api.extensions import dependencies_of, routes_of
+from stack.engine_api.proxy import LOOP_REMEDY
 from stack.engine_api.rollout_rules import STOPPED_FROM_OUTSIDE
 from stack.engine_api.well_known import STOPPED_LABEL
 
@@ -89,6 +90,7 @@ class _Replicas:
             self._failed_checks(),
             self._exits(),
             self._closed_ports(),
+            self._redirect_loop(),
             self._replacements(),
             self._start_after_fence(),
             self._start(),
@@ -205,11 +207,21 @@ class _Replicas:
         if not tasks:
             return None
         task = tasks[-1]
-        port = task.status.closed_ports[0]
+        port = min(task.status.closed_ports, key=lambda port: port in task.status.busy_ports)
         share = self._share([one for one in tasks if port in one.status.closed_ports])
+        if port in task.status.busy_ports:
+            summary = f"has only busy or hanging workers on port {port} in {share}"
+            remedy = f"give it more workers or replicas, or {self._log_advice}"
+            return self._reason("busy", summary, "", remedy, task)._replace(severity="warning")
         summary = f"{PORT_CLOSED}{port} in {share}"
         cause = task.status.error.removeprefix(f"{PORT_CLOSED}{port}").removeprefix(": ")
         return self._reason("port", summary, cause, self._log_advice, task)
+
+    def _redirect_loop(self) -> Reason | None:
+        addresses = looping_domains(self._state, self._service)
+        if not addresses:
+            return None
+        return Reason("redirect", "error", f"redirects {addresses[0]} to itself", "", LOOP_REMEDY)
 
     def _replacements(self) -> Reason | None:
         tasks = self._longest_series(was_replaced_as_unhealthy)

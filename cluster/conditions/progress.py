@@ -25,7 +25,7 @@ from cluster.orchestrator.outdated_tasks import present_tasks
 from cluster.orchestrator.scheduled_services import is_scheduled
 from cluster.orchestrator.update_failures import failed_at, is_in_progress, is_paused
 from cluster.store.outages import is_lost
-from cluster.store.service_domains import DomainFacts, domains_of
+from cluster.store.service_domains import DomainFacts, domains_of, looping_domains
 from cluster.store.state import ClusterState
 from stack.engine_api.docker_phrases import task_in_update_message, update_cause
 from stack.engine_api.rollout_rules import (
@@ -39,6 +39,9 @@ RECENT_MINUTES: Final = 10
 """For so long a task's failure counts, even if its replacement runs."""
 
 PORT_CLOSED: Final = "accepts no connections on port "
+
+_GIVEN_UP: Final = "if that port is closed for good, removing the domain ends the wait"
+_NEEDED: Final = "it has listened before, and a service with a domain depends on it or calls it"
 
 BRIEF_RUN_NS: Final = 5 * SECOND_NS
 """A task that exits this soon after it could start would never count as running steadily."""
@@ -117,6 +120,7 @@ class Progress:
             for domain in domains_of(state, service)
             if domain.has_answered or needs_new_domains
         ]
+        self.looping_domains = looping_domains(state, service)
         self._state = state
         has_tasks = not (self.is_scheduled or service.is_skipped)
         stored = state.tasks.each("service", service.id) if has_tasks else ()
@@ -369,7 +373,10 @@ class Progress:
         if port not in status.closed_ports:
             return f"port {port} of {address} has not been checked yet"
         cause = status.error if status.reason == "port-closed" else f"{PORT_CLOSED}{port}"
-        return f"{address} does not answer: its container {cause}"
+        error = f"{address} does not answer: its container {cause}"
+        if address == self.name:  # a backend
+            return f"{error} ({_NEEDED})"
+        return f"{error} ({_GIVEN_UP})" if status.open_ports and not status.busy_ports else error
 
     def _awaited_by(self, task: Task) -> str:
         """Name the domains for which a task has waited; an undone spec may have had other ports."""
@@ -381,7 +388,10 @@ class Progress:
         return " and ".join(names) or "its domain"
 
     def _silent_domains(self, task: Task) -> list[DomainFacts]:
-        return [domain for domain in self.domains if _is_silent(task, domain)]
+        """Busy workers count only against a task that has yet to prove its release."""
+        is_on_trial = self.window.is_watched and task.meta.created_at >= self.window.since
+        busy = () if is_on_trial else task.status.busy_ports
+        return [one for one in self.domains if _is_silent(task, one) and one.port not in busy]
 
     def _is_new(self, task: Task) -> bool:
         if task.status.timestamp >= self.window.since:

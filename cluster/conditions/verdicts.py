@@ -6,7 +6,7 @@
 - The wait has failed too when only services are left whose tasks exit with 0 at once and are
   started again, and that has happened three times since all other services run.
 - It has succeeded when all services have been done for the requested time, which is at least five
-  seconds once a task has failed.
+  seconds once a task has failed. A deployment fails then if a domain only redirects to itself.
 
 `progress` counts the tasks, and `cluster.commands.deployments.rollouts` carries out what follows.
 """
@@ -30,6 +30,7 @@ from cluster.orchestrator.update_failures import (
 )
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import routes_of
+from stack.engine_api.proxy import LOOP_REMEDY
 from stack.engine_api.rollout_rules import (
     COMPLETED_FOR_GOOD,
     MOST_CRASHES,
@@ -147,7 +148,9 @@ def judge(services: Sequence[Progress], wait: Wait, now: Timestamp) -> Verdict:
         since = max([wait.steady_since or now, *failures])
     if not left:
         steady_at = _steady_at(services, since, wait)
-        return Succeeded() if now >= steady_at else Undecided(since, steady_at)
+        if now < steady_at:
+            return Undecided(since, steady_at)
+        return _redirect_loop(services, wait) or Succeeded()
     deadline = after(wait.began_at, wait.timeout_ns)
     if now >= deadline:
         return _time_out(left, wait)
@@ -319,6 +322,16 @@ def _restart_loop(services: Sequence[Progress], wait: Wait) -> Failure | None:
                 " foreground"
             )
             return _blaming(service, summary, runs)
+    return None
+
+
+def _redirect_loop(services: Sequence[Progress], wait: Wait) -> Failure | None:
+    """Return the failure of a site that only redirects; a way back or a restart is not to blame."""
+    is_deployment = not (wait.tries_new_domains or wait.window.is_way_back)
+    for service in services:
+        if service.looping_domains and (is_deployment or service.name in wait.with_new_domains):
+            summary = f"{service.looping_domains[0]} only redirects to itself: {LOOP_REMEDY}"
+            return _blaming(service, summary, ())
     return None
 
 

@@ -28,13 +28,15 @@ ReasonCode = Literal[
     "unhealthy",
     "replaced",
     "port",
+    "busy",
+    "redirect",
     "exits",
     "starting",
     "node",
 ]
 
 FAULTS: Final = frozenset[ReasonCode](
-    ("dependency", "unhealthy", "replaced", "port", "exits", "starting", "node")
+    ("dependency", "unhealthy", "replaced", "port", "busy", "redirect", "exits", "starting", "node")
 )
 """The reasons of a service that does not serve although its containers start or run."""
 

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from cluster.conditions.faults import fault_of
 from cluster.conditions.reasons import Reason
+from cluster.locality.service_needs import ALL_KINDS, needed_services
 from cluster.metrics import of_managers
 from cluster.metrics.page import MetricsPage
 from cluster.model.ids import ServiceId
@@ -23,9 +24,10 @@ from cluster.model.units import Timestamp
 from cluster.store.outages import live_tasks, up_since
 from cluster.store.previews import is_preview
 from cluster.store.proxy import claimed_routes, proxy_service
+from cluster.store.service_domains import looping_domains
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import HttpRoute, routes_of
-from stack.engine_api.proxy import STACK
+from stack.engine_api.proxy import LOOP_REMEDY, STACK
 from stack.engine_api.task_reasons import UNPLACED
 from stack.engine_api.wording import name_some
 
@@ -69,7 +71,8 @@ def domain_problems(
     cause = fault_of(state, service, now)
     of_ports = {port: _of_port(state, service, port, cause) for port in sorted(ports)}
     problems = {
-        route.address: of_ports[route.port] or _of_requests(service, route) for route in routes
+        route.address: of_ports[route.port] or _of_requests(state, service, route)
+        for route in routes
     }
     return {address: problem for address, problem in problems.items() if problem is not None}
 
@@ -84,6 +87,7 @@ def add_outage_metrics(page: MetricsPage, state: ClusterState) -> None:
         if holder is service and route.port and not service.spec.is_stopped:
             answers = any(task.answers_on(route.port) for task in live_tasks(state, service))
             answers = answers and route.address not in service.failing_addresses
+            answers = answers and route.address not in looping_domains(state, service)
             labels = (route.address, service.spec.name, stack_of(service.spec.labels))
             page.add(of_managers.DOMAIN_UP, has_proxy and answers, *labels)
 
@@ -145,6 +149,12 @@ def _of_port(
         return DomainProblem(severity, is_silent, cause.summary, cause.remedy)
     if answers:
         return None
+    if (
+        cause is not None
+        and cause.code == "busy"
+        and any(port in t.status.busy_ports for t in tasks)
+    ):
+        return DomainProblem("warning", is_silent=False, reason=cause.summary, remedy=cause.remedy)
     reason = "has no healthy task"
     remedy = f"see why: `stack service ps {service.spec.name}`"
     if is_silent and any(port in task.status.closed_ports for task in tasks):
@@ -156,11 +166,20 @@ def _of_port(
     return DomainProblem("error", is_silent, reason, remedy)
 
 
-def _of_requests(service: Service, route: HttpRoute) -> DomainProblem | None:
+def _of_requests(state: ClusterState, service: Service, route: HttpRoute) -> DomainProblem | None:
+    if route.address in looping_domains(state, service):
+        reason = "only redirects to itself"
+        return DomainProblem("error", is_silent=False, reason=reason, remedy=LOOP_REMEDY)
     if route.address not in service.failing_addresses:
         return None
     reason = "answers most requests with a server error"
-    remedy = f"see why: `stack service logs {service.spec.name}`"
+    culprit = service
+    for backend in needed_services(state, service, ALL_KINDS):
+        if any(task.status.closed_ports for task in live_tasks(state, backend)):
+            culprit = backend
+            reason += f", while {backend.spec.name} accepts no connections"
+            break
+    remedy = f"see why: `stack service logs {culprit.spec.name}`"
     return DomainProblem("error", is_silent=False, reason=reason, remedy=remedy)
 
 
