@@ -87,13 +87,13 @@ def tour(lab: Lab) -> None:
 
     say("scene 1 of 3: a rolling update, while a client keeps sending requests")
     with steady_requests(url):
-        stack(lab, *DEPLOY, "--atomic", directory=SHOP, release=2)
+        stack(lab, *DEPLOY, directory=SHOP, release=2)
     expect(url, "release 2,")
 
     say("scene 2 of 3: release 3 crashes, and is rolled back automatically")
     files = ("-c", "docker-compose.yml", "-c", "broken.yml")
     with steady_requests(url):
-        stack(lab, *DEPLOY, "--atomic", *files, directory=SHOP, exit_code=ROLLED_BACK)
+        stack(lab, *DEPLOY, *files, directory=SHOP, exit_code=ROLLED_BACK)
     expect(url, "release 2,")
 
     say("scene 3 of 3: the database's host dies, and the database is restored from a backup")

@@ -88,9 +88,13 @@ def test_all_rows_reach_the_new_version_and_no_command_advises_a_rollback(
             project.type(line)
         assert_serves_all_rows(cluster, project, version)
 
-    # A restore also repairs a deployment that has started the new version on the old files.
+    # The new version refuses the old files, so the old one can return.
     project.use(NEW_POSTGRES)
-    assert "database files are incompatible" in project.type(reading, code=1)
+    assert "database files are incompatible" in project.type(reading, code=3)
+    assert project.query("select count(*) from items") == "1000"
+
+    # A restore repairs such a deployment if it was not rolled back.
+    project.type(f"{reading} --no-atomic", code=1)
     wait_for("the pause", lambda: "paused" in str(cluster.service("shop_db")["UpdateStatus"]))
     project.type(restoring)
     assert_serves_all_rows(cluster, project, "17.")

@@ -89,10 +89,9 @@ def test_a_filling_disk_costs_no_task_and_a_prune_frees_it(
     import_large(cluster, image(registry, "large"), tmp_path)
     cluster.docker("push", "--quiet", image(registry, "large"))
     lab.fill_disk(TIGHT, 130 * MIB)
-    assert "no room for image" in deploy("large", code=1)
+    assert "no room for image" in deploy("large", code=3)
     assert cluster.container_ids("shop_web") == {running.id}
     wait_for("the layers to go", lambda: lab.free_bytes(TIGHT) > 126 * MIB)
-    cluster.stack("rollback", "--stable", "0", "shop")
 
     lab.fill_disk(TIGHT, 40 * MIB)
     wait_for("the node to be named", lambda: "nearly full" in cluster.stack("node", "ls").stderr)
@@ -120,7 +119,7 @@ def test_other_options_and_a_second_writer_are_refused_or_said(cluster: Cluster)
     assert text in deploy({"device": "new"}, code=1)
     # only the node can fill a template in
     assert "on this node has device 'old' instead of 'h3'" in deploy(
-        {"device": "{{.Node.Hostname}}"}, code=1
+        {"device": "{{.Node.Hostname}}"}, code=3
     )
     assert cluster.container_ids("shop_web") == {running.id}
 

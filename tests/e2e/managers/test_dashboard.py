@@ -107,7 +107,8 @@ def test_a_failed_update_shows_its_reason_and_the_way_back(shop: Shop) -> None:
             "healthcheck": {"test": check, "interval": "1s", "retries": 1, "start_period": "1s"},
         }
         file = shop.group.compose_file({"services": {"a_service_with_a_long_name": service}})
-        shop.group.stack("deploy", "--detach", "--resolve-image", "never", "-c", file, "blog")
+        options = ("--detach", "--no-atomic", "--resolve-image", "never")
+        shop.group.stack("deploy", *options, "-c", file, "blog")
 
     name = "blog_a_service_with_a_long_name"
     deploy("true", "true")

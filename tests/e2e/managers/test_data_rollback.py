@@ -148,13 +148,13 @@ def test_one_command_brings_back_the_column_and_the_image(
 
     pipeline.describe("2", DROP, then="false", before_deploy=True)
     way_back = f"`stack rollback undo {good} --with-data` brings back"
-    assert way_back in pipeline.run(*DEPLOY, code=1).stderr
+    assert way_back in pipeline.run(*DEPLOY, code=3).stderr
     assert sql(group, "select * from items") == ["1", "1"]
     pipeline.describe("2", DROP, before_deploy=True)
     pipeline.run(*DEPLOY)
     history = pipeline.run("history", "undo").stdout.splitlines()
     assert "(before retry)" in history[2]
-    assert "(before deploy)" in history[3]
+    assert "(before deploy)" in history[4]
     released = group.rows("history", "undo")[0]["Number"]
 
     sql(group, "insert into items values (2)")

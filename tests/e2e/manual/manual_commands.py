@@ -133,7 +133,7 @@ NO_NETWORKS = (
 )
 
 VISIT = Typed(DEPLOY_GUIDE, 1, "curl http://ADDRESS_OF_H2:8080")
-STEP_UPDATE = Typed(DEPLOY_GUIDE, 1, "stack deploy --build --atomic")
+STEP_UPDATE = Typed(DEPLOY_GUIDE, 1, "stack deploy --build")
 STEP_DEPLOY = (Typed(DEPLOY_GUIDE, 1, "stack check"), STEP_UPDATE)
 STEP_EVERYDAY = (
     Typed(DEPLOY_GUIDE, 1, "stack status"),

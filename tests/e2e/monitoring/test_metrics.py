@@ -97,7 +97,6 @@ SWARM_DASHBOARDS = (
 
 ABSENT = {
     "stackyard_service_update_info",  # after an update
-    "stackyard_stack_rollout_info",  # after an atomic deployment
     "stackyard_raft_lag_entries",  # with several managers
     "stackyard_domain_certificate_expiry_timestamp_seconds",  # with the reverse proxy
     "stackyard_domain_certificate_failing",

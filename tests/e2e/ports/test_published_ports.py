@@ -163,8 +163,9 @@ def test_a_renamed_service_gets_its_port_only_once_it_runs(
     answers_everywhere(cluster, client, 8080, {"old"})
     with load(client.argv(*probe("load", 8080, *map(cluster.address, HOSTS)))) as tally:
         broken = {**named("new"), "command": ["no-such-program"]}
-        said = cluster.deploy("shop", {"front": broken}, "--prune", code=1).stderr
-        assert "`stack rollback shop 1`" in said
+        said = cluster.deploy("shop", {"front": broken}, "--prune", code=3).stderr
+        assert "all services are back at revision 1" in said
+        assert cluster.service_names() == {"shop_web"}
         answers_everywhere(cluster, client, 8080, {"old"})
         for name, options in (("front", ()), ("last", ("--atomic",))):
             cluster.deploy("shop", {name: named(name)}, "--prune", *options)

@@ -39,7 +39,8 @@ def test_one_shots_that_ended_well_are_completed(cluster: Cluster) -> None:
     assert "shop_each: 3/3 completed" in cluster.stack("wait", "--stable", "0", "shop").stdout
     assert "shop_" not in cluster.stack("cluster", "doctor", code=None).stdout
 
-    cluster.deploy("shop", {**services, "bad": {**once, "command": "false"}}, *patient, code=1)
+    services["bad"] = {**once, "command": "false"}
+    cluster.deploy("shop", services, "--no-atomic", *patient, code=1)
     assert health(cluster) == "bad: 0/1 running"
     assert "rollback" not in cluster.stack("wait", "shop", code=1).stderr, "no update has failed"
 
@@ -79,7 +80,8 @@ def test_the_command_named_after_failed_updates_brings_the_service_back(cluster:
         (f"echo oh no; seq 20; {flood}", "oh no"),
     ):
         check = {"test": test, "interval": "500ms", "retries": 1}
-        failed = cluster.deploy("shop", {"web": running("sleep 1000", healthcheck=check)}, code=1)
+        unhealthy = {"web": running("sleep 1000", healthcheck=check)}
+        failed = cluster.deploy("shop", unhealthy, "--no-atomic", code=1)
         assert f"unhealthy container: {output}" in failed.stderr
         assert ("raise healthcheck.start_period" in failed.stderr) == (output == "oh no")
         assert "\x1b" not in failed.stderr + json.dumps(cluster.api("GET", "/tasks"))
@@ -104,7 +106,7 @@ def test_a_service_that_was_rolled_back_and_runs_is_running(cluster: Cluster) ->
     assert "`stack" not in cluster.deploy("shop", {"web": running("exit 3", **back)}, code=3).stderr
     assert phases(cluster) == {"shop_web": ("running", "its last update was rolled back")}
     assert health(cluster) == "ok"
-    assert "was rolled back" in cluster.stack("wait", "--stable", "0", "shop").stderr
+    assert "was rolled back" in cluster.stack("wait", "--stable", "0", "shop", code=3).stderr
     cluster.stack("rollback", "--stable", "0", "shop")
     assert cluster.rows("history", "shop")[0]["Number"] == 3, "it has not gone to the failure"
 
@@ -112,4 +114,4 @@ def test_a_service_that_was_rolled_back_and_runs_is_running(cluster: Cluster) ->
     for _ in ("while it fails", "and afterwards, as no deployment has reported it"):
         cluster.stack("wait", "shop", code=3)
     cluster.deploy("shop", {"web": running("sleep 1000", **back)})  # the change is reverted
-    assert "was rolled back" in cluster.stack("wait", "--stable", "0", "shop").stderr
+    assert "was rolled back" in cluster.stack("wait", "--stable", "0", "shop").stdout

@@ -61,12 +61,12 @@ def test_a_failed_migration_keeps_the_old_version_running(cluster: Cluster) -> N
     cluster.deploy("shop", {"web": web("1"), "migrate": migration("sh -c 'echo one'")})
     old = cluster.container_ids("shop_web")
     broken = migration("sh -c 'echo no such table; exit 4'")
-    said = cluster.deploy("shop", {"web": web("2"), "migrate": broken}, code=1)
+    said = cluster.deploy("shop", {"web": web("2"), "migrate": broken}, code=3)
     assert "shop_migrate: a task cannot run: task: non-zero exit (4)" in said.stderr
     assert "| no such table" in said.stderr
     assert cluster.container_ids("shop_web") == old
     # the same file again runs the migration again, and fails again
-    cluster.deploy("shop", {"web": web("2"), "migrate": broken}, code=1)
+    cluster.deploy("shop", {"web": web("2"), "migrate": broken}, code=3)
     assert cluster.container_ids("shop_web") == old
     cluster.deploy("shop", {"web": web("2"), "migrate": migration("sh -c 'sleep 1'")})
     cluster.wait_running("shop_web", 2, without=old)

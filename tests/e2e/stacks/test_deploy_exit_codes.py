@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from tests.e2e.conftest import Measure
-from tools.lab.cluster import Cluster, idle, lean
+from tools.lab.cluster import Cluster, idle, lean, wait_for
 
 CRASH = "sh -c 'echo about to fail; sleep 0.2; exit 3'"
 WATCHED = ("--stable", "5")
@@ -41,11 +41,29 @@ def test_a_rolled_back_update_has_exit_code_3(cluster: Cluster, measure: Measure
     assert "nowhere/missing:1" in error_of(said)
 
 
+def test_a_detached_update_that_crashes_returns_by_itself_and_runs_no_job(cluster: Cluster) -> None:
+    def migration(edition: str) -> dict[str, Any]:
+        return {**one_shot(f"echo {edition}"), "x-stack": {"pre_deploy": True}}
+
+    cluster.deploy("shop", {"web": lean(), "migrate": migration("one")})
+    good = cluster.service("shop_web")["Spec"]
+    bad = {"web": {**lean(), "command": CRASH}, "migrate": migration("two")}
+    cluster.deploy("shop", bad, *WATCHED, "--detach")
+    wait_for("the return", lambda: cluster.api("GET", "/stacks/shop")["Rollout"]["State"] == "back")
+    said = cluster.stack("wait", "shop", code=3)
+    assert error_of(said).endswith("all services are back at revision 1")
+    assert "| about to fail" in said.stderr
+    assert cluster.service("shop_web")["Spec"] == good
+    cluster.wait_running("shop_web", 1)
+    assert "one" in cluster.service("shop_migrate")["Spec"]["TaskTemplate"]["ContainerSpec"]["Args"]
+    assert [task.state for task in cluster.tasks("shop_migrate")] == ["complete", "complete"]
+
+
 def test_a_paused_update_has_exit_code_1(cluster: Cluster, measure: Measure) -> None:
     good = lean(replicas=2)
     cluster.deploy("shop", {"web": good})
     with measure("deploy: failing update with pause, exit 1"):
-        said = cluster.deploy("shop", {"web": {**good, "command": CRASH}}, code=1)
+        said = cluster.deploy("shop", {"web": {**good, "command": CRASH}}, "--no-atomic", code=1)
     assert "shop_web: the update is paused" in error_of(said)
     assert "| about to fail" in said.stderr
     assert any(f" on h{host} (exit code 3)" in said.stderr for host in (1, 2, 3))

@@ -67,14 +67,20 @@ WAYS = {
     "late-rollback": Way(
         {"web": web(deploy=ROLLS_BACK)},
         {"web": web("sleep 20; exit 3", healthcheck=RARE_CHECK, deploy=ROLLS_BACK)},
-        "service late-rollback_web: its update has failed and was rolled back",
+        "has failed and was rolled back",
+        options=(),
+    ),
+    "late-default": Way(
+        GOOD,
+        {"web": web("sleep 20; exit 3", healthcheck=RARE_CHECK)},
+        "revision 2 of stack late-default has failed and was rolled back",
         options=(),
     ),
     "late-pause": Way(
         GOOD,
         {"web": web("sleep 20; exit 3", healthcheck=RARE_CHECK)},
         "the update is paused",
-        options=(),
+        options=("--no-atomic",),
     ),
     "unhealthy": Way(GOOD, {"web": web(healthcheck=FAILING_CHECK)}),
     "no-image": Way(GOOD, {"web": web(image="nowhere/missing:1", pull_policy="never")}),
@@ -122,7 +128,7 @@ def test_each_failing_release_ends_with_a_red_pipeline_or_an_alert(
             assert f"stack {name} " not in alerts()
 
     # The doctor advises to deploy the previous release, although that changes nothing.
-    for name in ("late-atomic", "late-rollback"):
+    for name in ("late-atomic", "late-default", "late-rollback"):
         cluster.deploy(name, WAYS[name].good)
     found = json.loads(cluster.stack("cluster", "doctor", "--json", code=None).stdout)
     assert [one["Text"] for one in found if one["Check"] == "deployments"] == []

@@ -108,7 +108,7 @@ def test_an_interrupted_atomic_deployment_is_kept_or_rolled_back_completely(
     victim(cluster, deploying)
 
     def rollout() -> dict[str, Any]:
-        return dict(cluster.api("GET", "/stacks/shop").get("Rollout") or {"State": "none"})
+        return dict(cluster.api("GET", "/stacks/shop")["Rollout"])
 
     deploying.wait(timeout=300)
     wait_for(
@@ -128,11 +128,10 @@ def test_an_interrupted_atomic_deployment_is_kept_or_rolled_back_completely(
     shown_rollout = json.loads(cluster.stack("status", "shop", "--format", "json").stdout)[0][
         "rollout"
     ]
-    if shown_rollout:
-        assert shown_rollout["author"]
-        assert shown_rollout["state"] == rollout()["State"]
+    assert shown_rollout["author"]
+    assert shown_rollout["state"] == rollout()["State"]
     if is_bad:
         assert set(found.values()) == {"EDITION=1"}
-    elif rollout()["State"] == "held":
+    elif (rollout()["Revision"], rollout()["State"]) == (2, "held"):
         assert set(found.values()) == {"EDITION=2"}
     cluster.stack("deploy", "-c", edition("3", crashes=False), *here, "shop")

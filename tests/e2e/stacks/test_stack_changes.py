@@ -143,7 +143,7 @@ def test_a_secret_is_in_no_output_and_on_no_disk(shop: Cluster, tmp_path: Path) 
         deploy(shop, FILE, "--output", "json"),
         deploy(shop, FILE, "--output", "json", secret=f"{CANARY}-2"),
         shop.stack("diff", "-c", file, "--format", "json", "shop", code=10, env=secret),
-        deploy(shop, broken, "--output", "json", "--stable", "5", code=1),
+        deploy(shop, broken, "--output", "json", "--stable", "5", code=3),
     ]
     questions = (
         ("status", "shop", "--format", "json"),

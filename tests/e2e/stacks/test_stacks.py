@@ -155,9 +155,7 @@ def test_the_result_of_a_detached_atomic_deployment_can_be_awaited(cluster: Clus
         said = cluster.stack("wait", "--timeout", "240", "shop", code=3).stderr
         assert f"all services are back at revision {revision}" in said
     assert specs(cluster) == before
-    assert (
-        f"all services went back to revision {revision}" in cluster.stack("status", "shop").stdout
-    )
+    assert f"all services are back at revision {revision}" in cluster.stack("status", "shop").stdout
     last = cluster.rows("audit", "--stack", "shop", "--limit", "1")[0]
     assert (last["Who"], last["Action"]) == ("the cluster itself", "stack rollback")
     less = {name: one for name, one in services("2").items() if name != "api"}

@@ -39,8 +39,8 @@ def test_a_domain_that_has_answered_once_decides_each_later_release(cluster: Clu
     assert "| serving" in said.stderr
 
     gives_up = site("echo no database; sleep 2")
-    gives_up["web"]["deploy"]["update_config"] = QUICK  # only --atomic rolls it back
-    said = cluster.deploy("shop", gives_up, "--atomic", code=3)
+    gives_up["web"]["deploy"]["update_config"] = QUICK  # without a failure action of its own
+    said = cluster.deploy("shop", gives_up, code=3)
     assert "exit code 0, before it answered for shop.test on port 8000" in said.stderr
     assert "| no database" in said.stderr
 
@@ -71,7 +71,7 @@ def test_a_slow_start_fails_an_update_and_the_next_deployment_keeps_its_containe
     cluster.deploy("shop", {"db": db})
     check = {"test": "ls /data/up", "interval": "500ms", "retries": 1, "start_period": "1s"}
     slow = {"db": db | {"healthcheck": check}}
-    said = cluster.deploy("shop", slow, code=1)
+    said = cluster.deploy("shop", slow, "--no-atomic", code=1)
     assert "its container was left running and may still be working" in said.stderr
     containers = cluster.container_ids("shop_db")
     cluster.stack("exec", "shop_db", "touch", "/data/up")
