@@ -38,7 +38,7 @@ from cluster.model.nodes.node import Node
 from cluster.model.services.endpoint import NetworkAttachment, VirtualIp, address_key
 from cluster.model.services.service import Service
 from cluster.model.stack import StackRevision
-from cluster.model.tasks.task import Task, TaskError
+from cluster.model.tasks.task import NO_ERROR, Task, TaskError
 from cluster.model.tasks.task_state import TaskState, Writer, may_move
 from cluster.model.units import Timestamp
 from cluster.rules.services import fixed_address_problem
@@ -283,8 +283,8 @@ def _pending(
 ) -> Task:
     assert may_move(Writer.ALLOCATOR, task.status.state, TaskState.PENDING)
     status = replace(
-        task.status, state=TaskState.PENDING, timestamp=now, message=PENDING_MESSAGE, error=""
-    )
+        task.status, state=TaskState.PENDING, timestamp=now, message=PENDING_MESSAGE
+    ).with_error(NO_ERROR)
     log_driver = None
     if state.cluster is not None and task.spec.log_driver is None:
         log_driver = state.cluster.spec.task_defaults.log_driver

@@ -27,7 +27,7 @@ from cluster.orchestrator.update_failures import failed_at, is_in_progress, is_p
 from cluster.store.outages import is_lost
 from cluster.store.service_domains import DomainFacts, domains_of, looping_domains
 from cluster.store.state import ClusterState
-from stack.engine_api.docker_phrases import task_in_update_message, update_cause
+from stack.engine_api.docker_phrases import DUE_TO_TASK
 from stack.engine_api.rollout_rules import (
     COMPLETED_FOR_GOOD,
     REJECTED_BY_ENFORCER,
@@ -212,7 +212,7 @@ class Progress:
         began_at = status.started_at if window.is_way_back else status.since
         counts = began_at >= window.since or not window.is_watched
         if is_paused(status):
-            task = self._state.task(TaskId(task_in_update_message(status.message)))
+            task = self._state.task(status.failed_task_id)
             counts |= task is not None and failed_at(task) >= window.since
         elif status.state.startswith("rollback"):
             counts &= status.is_automatic_rollback
@@ -229,13 +229,18 @@ class Progress:
         has_completed_early = self.update == "paused" and self.wanted and not self.is_unfinished
         if status is None or self.update not in _STOPPED or has_completed_early:
             return ""
-        return f"{_STOPPED[self.update]}{update_cause(status.message) or ''}"
+        text = _STOPPED[self.update]
+        if status.obstacle:
+            text += f", not rolled back as {status.obstacle},"
+        if status.failed_task_id and self.update != "rollback_completed":
+            text += f" {DUE_TO_TASK} {status.failed_task_id}"
+        return text
 
     @property
     def culprits(self) -> list[Task]:
         """The tasks that its update has stopped for; they may be of a spec that is undone."""
         status = self.service.update_status
-        named = task_in_update_message(status.message) if status else ""
+        named = status.failed_task_id if status else ""
         new = list(filter(self._is_new, self.tasks))
         failed = [t for t in new if task_signs.has_failed(t) or _is_rejected(t)]
         undone = [t for t in new if not self.is_present(t) and task_signs.has_check_error(t)]

@@ -124,6 +124,7 @@ def with_desired_state(task: Task, desired_state: TaskState, now: Timestamp) -> 
     if changed.is_wanted or state >= TaskState.ASSIGNED:
         return changed
     assert may_move(Writer.ORCHESTRATOR, state, TaskState.SHUTDOWN)
+    # Only the text of its error goes, as its reason may have to explain a failed deployment.
     status = replace(
         task.status, state=TaskState.SHUTDOWN, timestamp=now, message="shutdown", error=""
     )

@@ -10,7 +10,6 @@ import msgspec
 
 from stack.engine_api.conditions import Phase, StartWait
 from stack.engine_api.project_files import shown_path
-from stack.engine_api.task_errors import explain
 from stack.engine_api.wording import format_size, name_some
 
 Action = Literal["create", "update", "keep", "remove"]
@@ -120,6 +119,8 @@ class FailureEvent(Event, frozen=True, kw_only=True, tag="failure"):
     task: str
     node: str
     reason: str
+    cause: str = ""  # the reason for people, if the managers explain it
+    next_step: str = ""
     exit_code: int | None
     log: tuple[str, ...] = ()
 
@@ -196,8 +197,9 @@ def failure_lines(event: FailureEvent) -> list[str]:
     """Return the details of a failed task as lines of text."""
     node = f" on {event.node}" if event.node else ""
     code = "" if event.exit_code is None else f" (exit code {event.exit_code})"
-    reason = " ".join(event.reason.split())  # or it could add lines that look like ours
-    cause, next_step = explain(reason)
+    # Each stays on one line, or it could add lines that look like ours.
+    cause = " ".join((event.cause or event.reason).split())
+    next_step = " ".join(event.next_step.split())
     lines = [f"  task {event.task}{node}{code}: {cause}"]
     if next_step:
         lines.append(f"  {next_step}")

@@ -2,7 +2,7 @@
 
 This module matches text of Docker. The Engine API has no error codes, so Docker's own client reads
 these words too. `stackd` writes them from the same constants when it answers as Docker Swarm does.
-They are not ours to reword. Our own phrases are in `stack.engine_api.phrases`.
+They are not ours to reword.
 """
 
 from typing import Final
@@ -43,10 +43,6 @@ UNHEALTHY: Final = "dockerexec: unhealthy container"
 """The cause in the error of a task that was stopped because its health check failed."""
 
 NO_BIND_SOURCE: Final = "bind source path does not exist"
-PULL_DENIED: Final = "pull access denied"
-MANIFEST: Final = " manifest "
-"""In the errors of a pull for an unknown tag, or for another platform."""
-
 NO_SPACE: Final = "no space left on device"
 
 NO_PROGRAM: Final = ("executable file not found", "no such file or directory: unknown")
@@ -61,24 +57,3 @@ ROLLBACK_COMPLETED: Final = "rollback completed"
 
 DUE_TO_TASK: Final = "due to failure or early termination of task"
 """In the message of an update that has stopped, before the task's ID."""
-
-_UPDATE_STATES: Final = (
-    UPDATE_PAUSED,
-    UPDATE_ROLLED_BACK,
-    UPDATE_COMPLETED,
-    ROLLBACK_PAUSED,
-    ROLLBACK_COMPLETED,
-)
-
-
-def update_cause(message: str) -> str | None:
-    """Return what follows the state in the message of an update; None if it begins with none."""
-    for state in _UPDATE_STATES:
-        if message.startswith(state):
-            return message.removeprefix(state)
-    return None
-
-
-def task_in_update_message(message: str) -> str:
-    """Return the ID of the task that an update has stopped for, if its message names one."""
-    return message.rpartition(" task ")[2]

@@ -28,7 +28,7 @@ from stack.cli.root_command import cli
 from stack.compose.keys import Key, Status
 from stack.deploy.events import AnyEvent
 from stack.deploy.waiting.deployment_status import DeploymentStatus
-from stack.engine_api import docker_phrases, phrases
+from stack.engine_api import docker_phrases
 from stack.engine_api.extensions import Extensions
 from tests.compat.api_coverage import FIELDS
 from tests.compat.compose_account import compose_commands_block
@@ -422,12 +422,12 @@ def _texts() -> Iterator[str]:
 
 
 def _written_by(part: ast.expr) -> str:
-    """Return the text of a part of an f-string; of its values, only shared phrases are known."""
+    """Return the text of a part of an f-string; of its values, only Docker's phrases are known."""
     match part:
         case ast.Constant(value=str(text)):
             return text
         case ast.FormattedValue(value=ast.Name(id=name)):
-            return str(getattr(phrases, name, getattr(docker_phrases, name, "\0")))
+            return str(getattr(docker_phrases, name, "\0"))
     return "\0"
 
 

@@ -121,9 +121,9 @@ def show_tasks(
             and status.get("Reason") == "data-restorable"
         ):
             # A cell would cut the command, so that stands below the table.
-            if row["DesiredState"] != "Shutdown":
+            if row["Error"] and row["DesiredState"] != "Shutdown":
                 offers[status["NextStep"]] = None
-            if not listing.is_whole:
+            if row["Error"] and not listing.is_whole:
                 row["Error"] = f"{NO_SUITABLE_NODE} ({status['Cause']})"
     rows.sort(key=lambda row: natural_order(row["Name"]))
     if is_table(listing.form):

@@ -36,6 +36,8 @@ def failure_events(client: EngineClient, task_id: str, reason: str) -> list[Fail
         node=_node_name(client, task.get("NodeID", "")),
         # A task that has found no node loses that error when it is shut down.
         reason=status.get("Err") or reason.removeprefix(f"{name}: "),
+        cause=status.get("Cause", ""),
+        next_step=status.get("NextStep", ""),
         exit_code=_exit_code(task),
         log=_last_lines(client, task) if has_begun else (),
     )

@@ -8,16 +8,21 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
+from cluster.agent.task_machine import Step, report_of_failure
 from cluster.api.local_node import NOT_IN_SWARM
+from cluster.errors import NotFound
 from cluster.features.proxy.certificates import DomainStatus
 from cluster.features.proxy.findings import _certificate_finding
+from cluster.model.tasks.explanations import explain
+from cluster.model.tasks.task import ContainerStatus, TaskError, TaskStatus
 from cluster.model.tasks.task_state import TaskState
 from stack.cli.main import run
 from stack.engine import connection
 from stack.engine_api.login_advice import login_advice
-from stack.engine_api.task_errors import explain
 from stack.engine_api.well_known import FREE_SPACE
+from stack.engine_api.wording import as_sentence
 from stack.hosts.host import _login_error
 from tests.support.manual_clock import START
 from tests.unit.stack.cli.command_line import Cli
@@ -34,68 +39,75 @@ GET_ONE = (
     ("error", "cause", "next_step"),
     [
         (
-            "task: non-zero exit (3)",
+            TaskError("exited", "task: non-zero exit (3)"),
             "its program exited with code 3",
             "Look for the cause in its log: `stack logs shop_web`.",
         ),
         (
-            "task: non-zero exit (137): out of memory",
+            TaskError("out-of-memory", "task: non-zero exit (137): out of memory"),
             "it ran out of memory",
             "Raise its memory limit if it has one, or free memory on its node.",
         ),
         (
-            "task: non-zero exit (143): dockerexec: unhealthy container: out of memory",
+            TaskError(
+                "stopped-unhealthy",
+                "task: non-zero exit (143): dockerexec: unhealthy container: out of memory",
+                "out of memory",
+            ),
             "its health check failed: out of memory",
             "Fix what its health check reports, or the check, and deploy again.",
         ),
         (
-            "task: non-zero exit (255): stopped with its host or Docker Engine",
+            TaskError(
+                "lost-with-engine",
+                "task: non-zero exit (255): stopped with its host or Docker Engine",
+            ),
             "it stopped with its host or Docker Engine",
             "It starts again by itself if its restart policy allows that.",
         ),
-        ("No such image: i:2", "", "Check the image's name, and deploy with --with-registry-auth."),
-        ("port is already allocated", "", "Stop what uses that port, or publish another one."),
-        ("executable file not found in $PATH", "", "Check its command, entrypoint and image."),
-        ("write /x: no space left on device", "", f"{FREE_SPACE.capitalize()}."),
+        (
+            TaskError("no-image", "No such image: i:2"),
+            "",
+            "Check the image's name, and deploy with --with-registry-auth.",
+        ),
+        (
+            TaskError("port-taken", "port is already allocated"),
+            "",
+            "Stop what uses that port, or publish another one.",
+        ),
+        (
+            TaskError("no-program", "executable file not found in $PATH"),
+            "",
+            "Check its command, entrypoint and image.",
+        ),
+        (
+            TaskError("no-space", "write /x: no space left on device"),
+            "",
+            f"{FREE_SPACE.capitalize()}.",
+        ),
     ],
 )
 async def test_the_status_explains_a_failed_task(
-    shop: Shop, error: str, cause: str, next_step: str
+    shop: Shop, error: TaskError, cause: str, next_step: str
 ) -> None:
     await shop.start(web={"image": "i"})
-    shop.put_task("web", "web", state=TaskState.FAILED, error=error, at=NOW_S)
+    shop.put_task("web", "web", state=TaskState.FAILED, at=NOW_S)
+    [task] = shop.node.memory.view().tasks
+    status = replace(task.status, container=ContainerStatus(exit_code=3)).with_error(error)
+    shop.node.memory.put(replace(task, status=status))
     said = await shop.stack("status")
-    assert said.endswith(f"  {cause or error}\n\nshop_web is down. {next_step}\n")
-    assert await shop.stack("status", "--format", "{{.reason}}") == f"{error}\n"
+    assert f"  {cause or error.text}\n\nshop_web is down. {next_step}\n" in said
+    assert await shop.stack("status", "--format", "{{.reason}}") == f"{error.text}\n"
 
 
-@pytest.mark.parametrize(
-    "error",
-    [
-        "",
-        "an error of tomorrow",
-        "not healthy yet: no socket",
-        "waits for shop_manifests to start",
-        f"No such image: i (pull failed): {login_advice('unauthorized', is_sent=True)}",
-    ],
-)
-def test_an_error_that_needs_no_explanation_stays(error: str) -> None:
-    assert explain(error, "stack logs web") == (error, "")
-
-
-def test_a_task_that_waits_for_a_restore_needs_nobody() -> None:
-    error = "waiting: volume data is being loaded"
-    assert explain(error) == (error, "It starts by itself when that is over.")
-
-
-@pytest.mark.parametrize(
-    "end", ["there is no automatic failover, as a is drained", "automatic failover failed: full"]
-)
-def test_no_return_is_promised_without_a_working_failover(end: str) -> None:
-    cause = "volume data is on a, which is down since 14:02 UTC"
-    offer = f"newest backup is 1 minute old, on b: `stack backup restore data` restores it; {end}"
-    next_step = f"It waits until that data is back or restored. The {offer}."
-    assert explain(f"no suitable node ({cause}; the {offer})") == (cause, next_step)
+def test_the_advice_of_an_error_replaces_that_of_its_reason() -> None:
+    advice = login_advice("unauthorized", is_sent=True)
+    report = report_of_failure(
+        Step.PREPARE, NotFound("No such image: i", advice).because("no-image")
+    )
+    status = TaskStatus().with_error(report.error)
+    assert status.error == f"No such image: i: {advice}"
+    assert explain(status) == ("No such image: i", as_sentence(advice))
 
 
 def test_a_server_without_a_cluster_says_how_to_get_one(cli: Cli) -> None:
