@@ -42,7 +42,7 @@ class Condition(NamedTuple):
         wanted: places that are to have one; None while a global service has no task.
         former: tasks of an earlier spec that still run.
         waits_for: what a prepared task waits for, during `wait_ns` at most.
-        warnings: of the nodes about its newest tasks.
+        warnings: of the nodes about its newest tasks, and of containers that had to be killed.
         is_given_up: its tasks have failed, and none is tried again, or only after a long pause.
         can_resume: its update is paused for a task that is healthy by now, or is still starting.
     """
@@ -197,8 +197,18 @@ class _Reasons:
         for code, tasks in candidates:
             if tasks:
                 severity: Severity = "note" if self._awaits_transfer(tasks[-1]) else "error"
+                if code == "no-node":
+                    summary += self._about_former_node(tasks[-1])
                 return self._of_task(code, severity, summary, tasks[-1])
         return None
+
+    def _about_former_node(self, unplaced: Task) -> str:
+        """Name the node that a place was lost with; its error may only say why no other fits."""
+        before = [t for t in self._progress.tasks if t.place == unplaced.place and t.node_id]
+        node = self._state.node(before[-1].node_id) if before else None
+        if node is None or node.status.state != "down":
+            return ""
+        return f", as node {node.shown_name} is down"
 
     def _lost_node(self) -> Reason | None:
         """Explain a service that was lost with a node, although no task has an error.
@@ -352,7 +362,23 @@ def _warnings(state: ClusterState, progress: Progress) -> tuple[str, ...]:
         runs = state.tasks.each("service", progress.service.id)
         tasks = sorted(runs, key=lambda task: task.meta.created_at)[-1:]
     newest = {task.place: task for task in tasks}.values()
-    return tuple(dict.fromkeys(text for task in newest for text in task.status.warnings))
+    texts = [text for task in newest for text in task.status.warnings]
+    return tuple(dict.fromkeys((*texts, *_kill_warnings(progress))))
+
+
+def _kill_warnings(progress: Progress) -> list[str]:
+    """Warn a waiting command once of the containers that had to be killed since it began."""
+    window = progress.window
+    new = (task for task in progress.tasks if task.status.timestamp >= window.since)
+    grace_ns = next(filter(None, (task.status.killed_after_ns for task in new)), 0)
+    if not (grace_ns and window.is_watched and window.since):
+        return []
+    text = (
+        f"{progress.name} did not end within {grace_ns / SECOND_NS:g} s of its stop signal, and was"
+        " killed: raise its `stop_grace_period` if it has work to finish, or write `init: true` if"
+        " its process 1 ignores the signal"
+    )
+    return [text]
 
 
 def _is_given_up(progress: Progress) -> bool:

@@ -48,7 +48,7 @@ class ObservedContainer(ObjectStruct, frozen=True, kw_only=True, gc=False):
 def was_killed(container: ObservedContainer) -> bool:
     """Whether SIGKILL has ended a container that was to stop at another signal."""
     is_asked_for = container.stop_signal.upper() in ("SIGKILL", "KILL", "9")
-    return container.exit_code == _KILLED and container.reason == "exited" and not is_asked_for
+    return container.exit_code == _KILLED and not (container.cause or is_asked_for)
 
 
 def completion_message(container: ObservedContainer, service_labels: Labels) -> str:
