@@ -15,7 +15,6 @@ from typing import NamedTuple
 
 import pytest
 
-from cluster.dispatcher.node_status import DOWN_MESSAGE
 from stack.engine_api import phrases, rollout_rules
 
 ROOT = Path(__file__).parents[2]
@@ -142,7 +141,6 @@ def test_a_module_that_matches_words_says_whose_they_are() -> None:
 @pytest.mark.parametrize(
     ("file", "copied"),
     [
-        ("cluster/api/dashboard/problems.js", DOWN_MESSAGE),
         ("cluster/api/dashboard/differences.js", rollout_rules.AS_ROLLED_BACK),
         ("stack/hosts/steps.sh", phrases.PACKAGE_STAYS),
         ("packaging/debian/prerm", phrases.PACKAGE_STAYS),

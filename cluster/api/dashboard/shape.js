@@ -36,9 +36,9 @@ export function nodeOf(node) {
 
 // {id, name, shortName (without the stack), stack, image, mode: "replicated" | "global" |
 //  "replicated-job" | "global-job", running, completed, wanted (to run or to be complete by now), total
-//  (of a job: all that are to complete), isCompleted (all have ended well), rollout: {state, message, startedAt,
+//  (of a job: all that are to complete), rollout: {state, message, startedAt,
 //  completedAt} | null, schedule (as in the API) | null, canRollBack, ports: [{published, target, protocol, isOfHost, addresses, allow}],
-//  networks: [id], secrets: [id], configs: [id], problem (as in the API) | null, createdAt, updatedAt}
+//  networks: [id], secrets: [id], configs: [id], phase and reason (of its condition, as in the API), createdAt, updatedAt}
 export function serviceOf(service) {
   const spec = service.Spec;
   const template = spec.TaskTemplate;
@@ -60,11 +60,11 @@ export function serviceOf(service) {
     image: template.ContainerSpec?.Image ?? "",
     mode: modes[mode] ?? "replicated",
     running: status.RunningTasks ?? 0,
-    problem: status.Problem ?? null,
+    phase: service.Condition?.Phase ?? "",
+    reason: service.Condition?.Reason ?? null,
     completed,
     wanted: Math.min(desired + completed, total),
     total,
-    isCompleted: total > 0 && completed >= total,
     rollout: update?.State && !service.Schedule?.Runs
       ? {
           state: update.State,
@@ -91,8 +91,18 @@ export function serviceOf(service) {
   };
 }
 
+// What the states of a roll-out mean.
+export const ROLLOUTS = {
+  updating: "rolling out",
+  paused: "roll-out has stopped",
+  completed: "rolled out",
+  rollback_started: "rolling back",
+  rollback_paused: "roll-back has stopped",
+  rollback_completed: "rolled back",
+};
+
 // {id, serviceId, nodeId, slot, state, desired, isWanted, isFinished, at, message, error (in words for people),
-//  next (what comes after the error), exitCode, image, containerId, createdAt}
+//  exitCode, image, containerId, createdAt}
 export function taskOf(task) {
   const status = task.Status;
   return {
@@ -107,13 +117,14 @@ export function taskOf(task) {
     at: Date.parse(status.UnhealthySince ?? status.Timestamp),
     message: status.Message ?? "",
     error: status.Cause ?? "",
-    next: status.NextStep ?? "",
     exitCode: status.ContainerStatus?.ExitCode ?? 0,
     image: task.Spec.ContainerSpec?.Image ?? "",
     containerId: status.ContainerStatus?.ContainerID ?? "",
     createdAt: Date.parse(task.CreatedAt),
   };
 }
+
+export const hasFailed = (task) => task.state === "failed" || task.state === "rejected";
 
 function stateOf({ State, UnhealthySince, ClosedPorts }) {
   if (State === "ready") return "prepared"; // "ready" is a node's good state

@@ -153,7 +153,7 @@ function take(news) {
     // the leader reads all certificates for the domains, so only a changed spec or an outage renews them
     const isUpdated = (item) => known.get(item.ID)?.updatedAt !== Date.parse(item.UpdatedAt);
     const isUpOrDown = (item) => !known.get(item.ID)?.running !== !item.ServiceStatus?.RunningTasks;
-    const hasOtherProblem = (item) => known.get(item.ID)?.problem?.Summary !== item.ServiceStatus?.Problem?.Summary;
+    const hasOtherProblem = (item) => known.get(item.ID)?.reason?.Summary !== item.Condition?.Reason?.Summary;
     if (member === "Services" && (gone.length || [isUpdated, isUpOrDown, hasOtherProblem].some((differs) => changed.some(differs)))) refreshPolls("domains");
     for (const item of changed) known.set(item.ID, shape(item));
     const hasChanged = news.IsWhole || changed.length || gone.length;

@@ -14,7 +14,8 @@ import msgspec
 from aiohttp import web
 
 from cluster.api.context import RequestContext
-from cluster.api.convert.services import down_nodes, service_status_json
+from cluster.api.convert.conditions import condition_json
+from cluster.api.convert.services import down_nodes, service_status
 from cluster.api.convert.summaries import (
     node_overview_json,
     service_overview_json,
@@ -27,6 +28,7 @@ from cluster.api.request import ApiRequest
 from cluster.api.routes.nodes import encoded_node
 from cluster.api.routing import Routes
 from cluster.api.viewers import NOTHING_SEEN, Seen, TaskChanges, task_changes
+from cluster.conditions.condition import condition_of
 from cluster.model.services.service import Service
 from cluster.runtime.computation import compute
 from cluster.store.state import ClusterState
@@ -135,18 +137,22 @@ def _services(
     troubled = set()
     for service in state.services:
         if service.id not in shown:
-            status = service_status_json(service, state, down, api.clock.now())
-            shown[service.id] = _service(api, state, service, status)
-            if "Problem" in status:
+            condition = condition_of(state, service, api.clock.now())
+            members = {
+                "ServiceStatus": service_status(service, state.tasks_of_service(service.id), down),
+                "Condition": condition_json(state, condition),
+            }
+            shown[service.id] = _service(api, state, service, members)
+            if condition.reason is not None and condition.reason.code != "rolled-back":
                 troubled.add(service.id)
     return shown, frozenset(troubled)
 
 
 def _service(
-    api: RequestContext, state: ClusterState, service: Service, status: Mapping[str, Any]
+    api: RequestContext, state: ClusterState, service: Service, members: Mapping[str, Any]
 ) -> bytes:
     further = api.node.extensions.members_of
     shown = api.json_cache.encode(
         service, lambda: service_overview_json(service, state) | further(service), _VARIANT
     )
-    return with_members(shown, {"ServiceStatus": msgspec.json.encode(status)})
+    return with_members(shown, {name: msgspec.json.encode(members[name]) for name in members})

@@ -293,6 +293,8 @@ def test_a_killed_leader_has_the_foretold_effects(shop: Shop, kept: Kept) -> Non
             for service, outcome in services.items():
                 wait_for(f"that {service} {outcome}", partial(has_happened, service, outcome))
             view.go("", "is down", f"is on {name}, which is down", "back or restored")
+            first = view.watched.page.locator(".problems li").first
+            first.filter(has_text=f"{name} node is down").wait_for()
             for path in ("", "stacks/kept"):
                 view.go(path, "kept waits for lost data", "path /srv has no backup")
                 assert view.watched.page.get_by_text("stack backup restore kept_rows").count() == 1

@@ -6,7 +6,7 @@ import { get, send } from "../api.js";
 import { makeCell } from "../cell.js";
 import { serverTime } from "../clock.js";
 import { Ago, Badge, canWrite, Card, html, seesWhole, StateDot, toast, useCell, useState } from "../components.js";
-import { getsBackups, isSuperseded, volumesWithoutBackups, withNewest } from "../problems.js";
+import { getsBackups, isSuperseded, volumesWithoutBackups, withNewest } from "../protection.js";
 import { ask } from "../questions.js";
 import { refresh, useLive } from "../store.js";
 

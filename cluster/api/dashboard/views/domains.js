@@ -2,7 +2,7 @@
 
 import { Card, html, StateDot, Table } from "../components.js";
 import { fullTime } from "../format.js";
-import { domainTrouble } from "../problems.js";
+import { domainTrouble } from "../attention.js";
 import { useLive } from "../store.js";
 import { NextStep } from "./next_step.js";
 

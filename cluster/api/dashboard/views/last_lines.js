@@ -2,7 +2,7 @@
 
 import { html, useEffect, useState } from "../components.js";
 import { partsOf, readLog } from "../log_lines.js";
-import { hasFailed } from "../problems.js";
+import { hasFailed } from "../shape.js";
 
 const LINES = 5;
 const LONGEST = 300; // characters of a line

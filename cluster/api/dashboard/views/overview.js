@@ -1,5 +1,6 @@
 // The first view: what needs attention, what the loss of a node would cost, and all nodes with their tasks in one picture.
 
+import { needsAttention } from "../attention.js";
 import {
   Ago,
   Badge,
@@ -19,7 +20,6 @@ import {
   Waiting,
 } from "../components.js";
 import { binaryBytes, binaryBytesOf, cores, count, percent, since } from "../format.js";
-import { conditionOf, findProblems } from "../problems.js";
 import { taskName } from "../shape.js";
 import { useLive } from "../store.js";
 import { NewestBackups } from "./backups.js";
@@ -56,15 +56,12 @@ export default function Overview() {
 
 // ---- totals ----
 
-function Vitals({ nodes, services, tasks, usage }) {
+function Vitals({ nodes, services, usage }) {
   const up = nodes.filter(({ state }) => state === "ready").length;
-  const whole = services.filter((one) => one.running + one.completed >= one.wanted && !one.problem).length;
+  const whole = services.filter((one) => ["running", "completed"].includes(one.phase) && !one.reason?.Severity).length;
   const wanted = services.reduce((sum, one) => sum + one.wanted - one.completed, 0);
   const running = services.reduce((sum, one) => sum + one.running, 0);
-  const isLacking = useMemo(() => {
-    const byService = Map.groupBy(tasks, (task) => task.serviceId);
-    return services.some((one) => conditionOf(one, byService.get(one.id) ?? []).isLacking);
-  }, [services, tasks]);
+  const isLacking = services.some((one) => one.reason?.Severity);
   const samples = [...(usage?.nodes.values() ?? [])];
   const sum = (member) => samples.reduce((total, sample) => total + sample[member], 0);
   const fullest = samples.reduce((worst, one) => (share(one) > share(worst) ? one : worst), {
@@ -104,7 +101,7 @@ function Vital({ title, value, of, note, part, whole, isLacking }) {
 function Problems({ nodes, services, tasks }) {
   const [isWhole, setWhole] = useState(false);
   const { volumes, domains } = useLive("volumes", "domains");
-  const problems = useMemo(() => findProblems({ nodes, services, tasks, volumes, domains }), [nodes, services, tasks, volumes, domains]);
+  const problems = useMemo(() => needsAttention({ nodes, services, tasks, volumes, domains }), [nodes, services, tasks, volumes, domains]);
   if (!problems.length) {
     return html`<p class="muted"><${StateDot} state="running" label="Nothing needs attention" /></p>`;
   }
@@ -112,13 +109,13 @@ function Problems({ nodes, services, tasks }) {
   return html`<${Card} title="Needs attention" aside=${html`<span class="muted">${problems.length}</span>`}>
     <ul class="problems rows">
       ${shown.map(
-        ({ id, kind, title, href, what, why, next, where, at, times, service, task }) => html`<li key=${id} class=${kind}>
+        ({ id, kind, title, href, what, why, next, where, at, service, task }) => html`<li key=${id} class=${kind}>
           <i class="dot" aria-hidden="true"></i>
           <div>
             <p class="problem-head">
               <a href=${href}>${title}</a> <span>${what}</span>
               <span class="muted small">
-                ${times > 1 && `${times} times, last `}${at > 0 && html`<${Ago} time=${at} />`}${where && ` on ${where}`}
+                ${at > 0 && html`<${Ago} time=${at} />`}${where && ` on ${where}`}
               </span>
             </p>
             ${why && html`<p class="why">${why}</p>`}

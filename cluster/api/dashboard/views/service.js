@@ -1,6 +1,7 @@
 // One service: its tasks, logs, settings, usage of the last day, and history, with the actions.
 
 import { redeploy, restart, restartTask, rollBackService, runNow, scale } from "../actions.js";
+import { reasonOf } from "../attention.js";
 import {
   Ago,
   Badge,
@@ -17,15 +18,14 @@ import {
   Waiting,
 } from "../components.js";
 import { binaryBytes, cores, digestOf, image } from "../format.js";
-import { conditionOf, hasFailed, ROLLOUTS } from "../problems.js";
-import { presentTasks, taskName } from "../shape.js";
+import { hasFailed, presentTasks, ROLLOUTS, taskName } from "../shape.js";
 import { useLive } from "../store.js";
 import { Domains } from "./domains.js";
 import { History } from "./history.js";
 import { Logs } from "./logs.js";
 import { Runs } from "./runs.js";
 import { Settings } from "./settings.js";
-import { Image, LastError, Ports, PresentProblem, Running } from "./stacks.js";
+import { Image, Ports, Reason, Running } from "./stacks.js";
 import { Usage } from "./usage.js";
 import { WayBack } from "./way_back.js";
 
@@ -78,7 +78,7 @@ function Actions({ service }) {
 function Facts({ service, tasks, nodes }) {
   const { rollout } = service;
   return html`<dl class="facts-row">
-      <div><dt>Running</dt><dd><${Running} service=${service} tasks=${tasks} /></dd></div>
+      <div><dt>Running</dt><dd><${Running} service=${service} /></dd></div>
       <div><dt>Image</dt><dd><${Image} name=${service.image} /> <${Digest} name=${service.image} /></dd></div>
       ${service.ports.length > 0 && html`<div><dt>Ports</dt><dd><${Ports} service=${service} tasks=${tasks} nodes=${nodes} /></dd></div>`}
       <div>
@@ -100,12 +100,11 @@ function Digest({ name }) {
   return digest && html`<span class="muted small" title=${name}>${digest}</span>`;
 }
 
-// A roll-out on its way or stopped, and the last error in full with its task's last lines.
+// A roll-out on its way, and the reason of the service's condition with its task's last lines.
 function Troubles({ service, tasks, nodes }) {
   const { rollout } = service;
   const isRolling = rollout && (rollout.state === "updating" || rollout.state === "rollback_started");
-  const isStopped = rollout && (rollout.state === "paused" || rollout.state === "rollback_paused");
-  const { kind, task: last, earlier, isDown, problem, next } = conditionOf(service, tasks);
+  const reason = reasonOf(service, tasks);
   const renewed = tasks.filter(
     (task) => task.isWanted && task.state === "running" && task.createdAt >= rollout?.startedAt,
   );
@@ -117,10 +116,7 @@ function Troubles({ service, tasks, nodes }) {
       <${Meter} part=${renewed.length} whole=${service.wanted} isPlain label="New tasks" text=${`${renewed.length} of ${service.wanted}`} />
     </div>`
     }
-    ${isStopped && html`<div class="notice warn inside"><b>The ${rollout.state === "paused" ? "roll-out" : "roll-back"} has stopped.</b> ${rollout.message}<${WayBack} service=${service} /></div>`}
-    ${problem && html`<div class=${`notice ${kind} inside`}><${PresentProblem} problem=${problem} next=${next} /></div>`}
-    ${!last && earlier && html`<p class="note">Recovered from a failure <${Ago} time=${earlier.at} />: ${earlier.error || earlier.message}</p>`}
-    ${last && kind !== "busy" && html`<div class=${`notice ${kind} inside`}><${LastError} isDown=${isDown} task=${last} nodes=${nodes} /></div>`}
+    ${reason && html`<div class=${`notice ${reason.kind} inside`}><${Reason} ...${reason} nodes=${nodes} /><${WayBack} service=${service} /></div>`}
   `;
 }
 
@@ -203,7 +199,7 @@ const SORT = { column: "Task", isDown: false };
 
 function whyNone(service) {
   if (service.schedule?.Runs) return "Its schedule starts them.";
-  if (service.isCompleted) return "It has completed.";
+  if (service.phase === "completed") return "It has completed.";
   if (service.wanted) return "The first ones are being made.";
   return service.mode === "replicated" ? "The service wants none: scale it to start some." : "No node fits its constraints.";
 }

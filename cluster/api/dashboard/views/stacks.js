@@ -1,6 +1,7 @@
 // All stacks with their services: what runs of what is wanted, images, errors, roll-outs.
 
 import { session } from "../api.js";
+import { reasonBesideOffers, reasonOf, restoreOffers } from "../attention.js";
 import {
   Ago,
   Badge,
@@ -18,7 +19,7 @@ import {
 } from "../components.js";
 import { compareNames, count, image, userName } from "../format.js";
 import { linkOf } from "../links.js";
-import { conditionOf, hasFailed, lostDataProblems, ROLLOUTS, withoutOffer } from "../problems.js";
+import { ROLLOUTS } from "../shape.js";
 import { useLive } from "../store.js";
 import { FirstDomain } from "./domains.js";
 import { LastLines } from "./last_lines.js";
@@ -94,7 +95,7 @@ export function ServiceTable({ services, tasks, nodes, isPlain }) {
     { title: "Service", value: (one) => one.shortName, class: "main" },
     {
       title: "Running",
-      cell: (one) => html`<${Running} service=${one} tasks=${tasksOf(one)} />`,
+      cell: (one) => html`<${Running} service=${one} />`,
       value: (one) => one.running + one.completed - one.wanted,
     },
     {
@@ -113,18 +114,17 @@ export function ServiceTable({ services, tasks, nodes, isPlain }) {
     },
   ];
   const more = (service) => {
-    const { what, task, isDown, problem, next } = conditionOf(service, tasksOf(service));
+    const reason = reasonBesideOffers(service, tasksOf(service));
     const state = service.rollout?.state;
-    const isRolling = state && state !== "completed" && (state !== "rollback_completed" || what);
-    if (!isRolling && !task && !problem) return null;
+    const isRolling = state === "updating" || state === "rollback_started";
+    if (!isRolling && !reason) return null;
     return html`
       ${isRolling && html`<p><${StateDot} state=${state} label=${ROLLOUTS[state]} /> <span class="muted">${service.rollout.message}</span></p>`}
-      ${task && html`<${LastError} isDown=${isDown} task=${{ ...task, next: withoutOffer(task.next) }} nodes=${nodes} />`}
-      ${problem && html`<${PresentProblem} problem=${problem} next=${next} />`}
+      ${reason && html`<${Reason} ...${reason} nodes=${nodes} />`}
       <${WayBack} service=${service} />
     `;
   };
-  const offers = lostDataProblems(services, tasks).map(
+  const offers = restoreOffers(services).map(
     ({ id, title, what, next }) => html`<div key=${id} class="notice bad inside"><p><b>${title} ${what}.</b></p><${NextStep} text=${next} /></div>`,
   );
   // several tables below each other need their headings for screen readers only
@@ -133,39 +133,30 @@ export function ServiceTable({ services, tasks, nodes, isPlain }) {
 
 const SORT = { column: "Service", isDown: false };
 
-export function PresentProblem({ problem, next }) {
+// Shows the result of `reasonOf`.
+export function Reason({ kind, what, why, next, where, task, at, nodes }) {
+  const isProblem = kind === "bad" || kind === "warn";
+  const summary = `${what[0].toUpperCase()}${what.slice(1)}${why ? ": " : "."}`;
   return html`<p>
-      <b>The service ${problem.Summary}${problem.Cause ? ": " : "."}</b>
-      <span class=${problem.Severity === "note" ? "" : "error-text"}>${problem.Cause}</span>
+      ${isProblem ? html`<b>${summary}</b>` : html`<span class="muted">${summary}</span>`}
+      <span class=${isProblem ? "error-text" : ""}>${why}</span>
+      ${task && html`<span class="muted small"> · <${Ago} time=${at} />${where && ` on ${where}`}</span>`}
     </p>
-    <${NextStep} text=${next} />`;
+    <${NextStep} text=${next} />
+    ${task && html`<${LastLines} task=${task} nodes=${nodes} />`}`;
 }
 
-export function LastError({ task, nodes, isDown }) {
-  const node = nodes.byId.get(task.nodeId)?.name;
-  const isStarting = task.state === "starting";
-  return html`<p>
-      ${isDown && html`<b>The service is down. </b>`}
-      <span class="muted">${isStarting ? "Starting: " : hasFailed(task) ? "Last error: " : "Waiting: "}</span>
-      <span class=${isStarting ? "" : "error-text"}>${task.error || task.message}</span>
-      <span class="muted small"> · ${hasFailed(task) ? "" : "for "}<${Ago} time=${task.at} suffix=${hasFailed(task) ? " ago" : ""} />${node && ` on ${node}`}</span>
-    </p>
-    <${NextStep} text=${task.next} />
-    <${LastLines} task=${task} nodes=${nodes} />`;
-}
-
-export function Running({ service, tasks }) {
-  const { running, wanted, completed, total, mode, isCompleted } = service;
-  if (service.schedule?.Runs) {
-    const { what, kind } = conditionOf(service, tasks);
-    const state = running ? "running" : { ok: "complete", warn: "warning", bad: "failed" }[kind];
-    return html`<${StateDot} state=${state} label=${running ? "running" : what || "scheduled"} />`;
+export function Running({ service }) {
+  const { running, wanted, completed, total, mode, phase, schedule } = service;
+  if (schedule?.Runs) {
+    if (running) return html`<${StateDot} state="running" />`;
+    const outcome = schedule.Trouble?.Outcome;
+    if (!outcome) return html`<${StateDot} state="complete" label="scheduled" />`;
+    return html`<${StateDot} state=${outcome === "skipped" ? "warning" : "failed"} label=${`last run ${outcome}`} />`;
   }
-  if (isCompleted) return html`<${StateDot} state="complete" label="completed" />`;
+  if (phase === "completed") return html`<${StateDot} state="complete" label="completed" />`;
   const isJob = mode.endsWith("job");
-  const { kind, isLacking, problem } = conditionOf(service, tasks);
-  const isPartial = problem ? kind !== "bad" : running + completed > 0;
-  const state = isLacking ? (isPartial ? "pending" : "failed") : kind === "busy" ? "starting" : "running";
+  const state = { bad: "failed", warn: "pending" }[reasonOf(service, [])?.kind] ?? (phase === "running" ? "running" : "starting");
   const label = isJob ? `${completed} of ${total} done` : `${running} of ${wanted - completed}`;
   return html`<${StateDot} state=${wanted || isJob ? state : "stopped"} label=${label} />`;
 }

@@ -2,7 +2,7 @@
 // The managers word it; nothing is judged here.
 
 import { html } from "../components.js";
-import { sentence } from "../problems.js";
+import { sentence } from "../attention.js";
 import { withCode } from "./next_step.js";
 import { EffectList, worstFirst } from "./node_loss.js";
 

@@ -3,7 +3,7 @@
 import { get } from "../api.js";
 import { Ago, Badge, Card, Empty, Filter, html, Page, StateDot, Table, toast, useMemo, useState, Waiting } from "../components.js";
 import { bytes, count } from "../format.js";
-import { protectionOf, UNPROTECTED } from "../problems.js";
+import { protectionOf, UNPROTECTED } from "../protection.js";
 import { volumesOf } from "../shape.js";
 import { useLive } from "../store.js";
 import { NewestBackups } from "./backups.js";

@@ -13,7 +13,8 @@ const { serverTime, setClock } = await load("clock");
 const { differencesOf, revisionChanges, revisionOutcomes, revisionToReturnTo } = await load("differences");
 const { KEPT, partsOf, readLog, withLines } = await load("log_lines");
 const { linkOf } = await load("links");
-const { conditionOf, findProblems, isSuperseded, protectionOf, volumesWithoutBackups } = await load("problems");
+const { needsAttention, reasonOf } = await load("attention");
+const { isSuperseded, protectionOf, volumesWithoutBackups } = await load("protection");
 const { binaryBytes, binaryBytesOf, bytes, since, userName } = await load("format");
 const { findRoute } = await load("routes");
 const { domainsOf, makeList, nodeOf, presentTasks, serviceOf, taskName, taskOf, usageOf, withNames } = await load("shape");
@@ -172,6 +173,8 @@ const node = (id, state = "ready") =>
   });
 const service = (id, running, wanted, more = {}) =>
   serviceOf({ ID: id, Spec: { ...spec(), Name: id }, ServiceStatus: { RunningTasks: running, DesiredTasks: wanted }, ...more });
+const withReason = (id, reason, Phase = "failed") =>
+  service(id, 0, 1, { Condition: { Phase, Reason: { Severity: "error", Summary: "0 of 1 tasks run", Cause: "", Remedy: "", ...reason } } });
 const task = (id, serviceId, state, minutesAgo, error = "") =>
   taskOf({
     ID: id,
@@ -183,32 +186,29 @@ const task = (id, serviceId, state, minutesAgo, error = "") =>
     Spec: { ContainerSpec: { Image: "web:1", Env: ["PASSWORD=hush"] } },
   });
 
-test("problems come worst first, each with its reason", () => {
+test("a node that is down comes first, and then what the managers say of each service", () => {
   const nodes = makeList([node("n1"), node("n2", "down")]);
+  const exited = { Cause: "task: non-zero exit (2)", Text: "task: non-zero exit (2)", Explanation: "exit 2" };
   const services = makeList([
-    service("healthy", 2, 2),
-    service("crashing", 0, 1),
-    service("recovered", 1, 1),
-    service("long_ago", 1, 1),
-    service("held", 1, 1, { UpdateStatus: { State: "paused", Message: "update paused", StartedAt: "2026-01-02T09:00:00Z" } }),
+    service("without_reason", 0, 2),
+    withReason("degraded", { Summary: "1 of 2 tasks run", IsDegraded: true }),
+    withReason("crashing", { ...exited, Task: "t1", Node: "host-n1", Remedy: "stack logs crashing" }),
+    withReason("starting", { Severity: "", Summary: "is starting" }, "starting"),
   ]);
-  const tasks = makeList([
-    task("t1", "crashing", "failed", 2, "exit 1"),
-    task("t2", "crashing", "failed", 1, "exit 2"),
-    task("t3", "recovered", "failed", 3, "exit 3"),
-    task("t4", "long_ago", "failed", 15, "exit 4"),
-  ]);
+  const tasks = makeList([task("t1", "crashing", "failed", 1, "exit 2"), task("t2", "without_reason", "failed", 1, "exit 3")]);
   assert.ok(!JSON.stringify(tasks).includes("hush"));
-  const found = findProblems({ nodes, services, tasks }, NOW);
+  const found = needsAttention({ nodes, services, tasks }, NOW);
   assert.deepEqual(
-    found.map(({ kind, title, what, why, times }) => [kind, title, what, why, times]),
+    found.map(({ kind, title, what }) => [kind, title, what]),
     [
-      ["bad", "crashing", "is down", "exit 2", 2],
-      ["bad", "host-n2", "node is down", "it has stopped answering the managers", 1],
-      ["warn", "recovered.1", "running again after a failure", "exit 3", 1],
-      ["warn", "held", "roll-out has stopped", "update paused", 0],
+      ["bad", "host-n2", "node is down"],
+      ["bad", "crashing", "0 of 1 tasks run"],
+      ["warn", "degraded", "1 of 2 tasks run"],
     ],
   );
+  const { why, next, where, task: blamed } = found[1];
+  assert.deepEqual([why, next, where, blamed], ["exit 2", "Run `stack logs crashing`.", "host-n1", tasks[0]]);
+  assert.equal(reasonOf(services.byId.get("starting"), tasks).kind, "busy");
   assert.equal(taskName({ ...tasks[0], slot: 0 }, services, nodes), "crashing.host-n1");
 });
 
@@ -216,36 +216,15 @@ test("a failed restore test and a backup that is behind need attention", () => {
   const failed = { At: "2026-01-02T03:00:00Z", Error: "a file is damaged" };
   const volumes = makeList([{ id: "a", Name: "rows", Proof: failed }, { id: "b", Name: "fine", Proof: { ...failed, Error: "" } }]);
   volumes.backups = [{ Name: "files", Kept: [], Elsewhere: { TakenAt: "", Trouble: "is not backed up off-site", Error: "it is full" } }];
-  const found = findProblems({ nodes: makeList([]), services: makeList([]), tasks: makeList([]), volumes }, NOW);
+  const found = needsAttention({ nodes: makeList([]), services: makeList([]), tasks: makeList([]), volumes }, NOW);
   assert.deepEqual(found.map(({ kind, title, why }) => [kind, title, why]), [["bad", "rows", "a file is damaged"], ["warn", "files", "it is full"]]);
 });
 
-test("what has completed, starts, or runs after a rollback is no alarm", () => {
-  const said = (one, ...tasks) => {
-    const { kind, what, task: shown } = conditionOf(one, tasks, NOW);
-    return [kind, what, shown?.error];
-  };
-  const counts = (DesiredTasks, CompletedTasks) => ({ ServiceStatus: { DesiredTasks, CompletedTasks } });
-  const once = service("once", 0, 0, counts(1, 1));
+test("the last try stands for a service that has completed", () => {
+  const once = service("once", 0, 0, { ServiceStatus: { DesiredTasks: 1, CompletedTasks: 1 } });
   const tries = [task("t1", "once", "failed", 2, "exit 1"), task("t2", "once", "complete", 1)];
   tries.forEach((one, at) => Object.assign(one, { createdAt: at }));
-  assert.deepEqual(said(once, ...tries), ["ok", "", undefined]);
   assert.deepEqual(presentTasks(once, tries), [tries[1]]);
-  assert.ok(service("all", 0, 0, { ...counts(0, 3), Spec: { ...spec(), Mode: { Global: {} } } }).isCompleted);
-  assert.deepEqual(said(service("half", 0, 0, counts(2, 1))), ["bad", "0 of 1 running", undefined]);
-
-  const slow = service("slow", 0, 1);
-  const starts = task("t3", "slow", "starting", 0, "not healthy yet: no socket");
-  assert.deepEqual(said(slow, task("t3", "slow", "starting", 0)), ["busy", "", undefined]);
-  assert.deepEqual(said(slow, starts), ["busy", "starting", starts.error]);
-  assert.deepEqual(said(slow, starts, task("t4", "slow", "failed", 1, "unhealthy")), ["bad", "is down", "unhealthy"]);
-
-  const next = task("t6", "moving", "pending", 0, "the drain of h2 moves volume notes to another node");
-  assert.deepEqual(said(service("moving", 1, 1), task("t5", "moving", "running", 9), next), ["warn", "runs, but its replacement waits", next.error]);
-
-  const back = (CompletedAt) => service("back", 1, 1, { UpdateStatus: { State: "rollback_completed", CompletedAt } });
-  assert.deepEqual(said(back("2026-01-02T11:50:00Z")), ["warn", "running; its last update was rolled back", undefined]);
-  assert.deepEqual(said(back("2026-01-02T09:00:00Z")), ["ok", "", undefined]);
 });
 
 test("a port is a link to a node on which it is open", () => {
@@ -333,25 +312,24 @@ test("a domain without a good certificate or without the proxy needs attention",
   const route = (Name, days, Path = "") => ({ Name, Path, Tasks: 1, Certificate: days && { Expires: inDays(days), RenewBy: inDays(days - 14) } });
   const Routes = [route("old", -1), route("old", -1, "/a"), route("own", 3), route("long", 60), route("new")];
   const said = (Nodes) =>
-    findProblems({ nodes: [], services: [], tasks: [], domains: domainsOf({ Routes, Nodes }) }, NOW).map(({ title, what }) => `${title}: ${what}`);
+    needsAttention({ nodes: [], services: [], tasks: [], domains: domainsOf({ Routes, Nodes }) }, NOW).map(({ title, what }) => `${title}: ${what}`);
   assert.deepEqual(said(["h1"]), ["old: certificate has expired", "own: certificate expires soon", "new: no certificate yet"]);
   assert.deepEqual(said([]), ["Domains: reverse proxy is not running"]);
 });
 
-test("a site that is down comes first and once, with the cause and what comes next", () => {
-  const Status = { State: "pending", Err: "no suitable node", Cause: "its volume is lost", NextStep: "It returns.", Timestamp: "2026-01-02T10:00:00Z" };
-  const tasks = [taskOf({ ServiceID: "web", DesiredState: "running", Status, Spec: {} })];
-  const domains = domainsOf({ Routes: [{ Name: "shop.test", Path: "", Service: "web", Tasks: 0 }], Nodes: ["h1"] });
-  const found = findProblems({ nodes: makeList([node("n2", "down")]), services: [service("web", 0, 1)], tasks, domains }, NOW);
-  assert.deepEqual(found.map(({ title, what, why, next }) => [title, what, why, next]), [
-    ["shop.test", "is down", "web does not run: its volume is lost", "It returns."],
-    ["host-n2", "node is down", "it has stopped answering the managers", "`stack cluster doctor` says what to do."],
-  ]);
+test("a site that is down follows its node and comes once, with the cause and what comes next", () => {
+  const services = [withReason("other", {}), withReason("web", { Cause: "its volume is lost", NextStep: "It returns." })];
+  const Outage = { Severity: "error", Effect: "does not answer" };
+  const domains = domainsOf({ Routes: [{ Name: "shop.test", Path: "", Service: "web", Outage }], Nodes: ["h1"] });
+  const found = needsAttention({ nodes: makeList([node("n2", "down")]), services, tasks: [], domains }, NOW);
+  assert.deepEqual(found.map(({ title }) => title), ["host-n2", "shop.test", "other"]);
+  const { what, why, next } = found[1];
+  assert.deepEqual([what, why, next], ["does not answer", "web: 0 of 1 tasks run: its volume is lost", "It returns."]);
 });
 
 test("the error of a certificate is its cause, and no command", () => {
   const domains = domainsOf({ Routes: [{ Name: "new", Path: "", Tasks: 1, CertificateError: "no DNS record" }], Nodes: ["h1"] });
-  const [{ why, next }] = findProblems({ nodes: [], services: [], tasks: [], domains }, NOW);
+  const [{ why, next }] = needsAttention({ nodes: [], services: [], tasks: [], domains }, NOW);
   assert.deepEqual([why, next], ["no DNS record", "Run `stack proxy status`."]);
 });
 
@@ -390,29 +368,17 @@ test("a failed backup is history once a newer one has reached the same place", (
 
 test("the command for a stack's lost volumes comes first, and only once", () => {
   const NextStep = "`stack backup restore a b` restores it.";
-  const Status = { State: "pending", Err: "no suitable node", Cause: "its volume is lost", NextStep, Timestamp: "2026-01-02T10:00:00Z" };
-  const tasks = ["db", "web"].map((ServiceID) => taskOf({ ServiceID, DesiredState: "running", Status, Spec: {} }));
-  const services = ["db", "web"].map((name) => ({ ...service(name, 0, 1), stack: "shop" }));
-  const found = findProblems({ nodes: makeList([]), services, tasks }, NOW);
+  const services = ["db", "web"].map((name) => ({ ...withReason(name, { Code: "lost-data", NextStep }), stack: "shop" }));
+  const found = needsAttention({ nodes: makeList([]), services, tasks: [] }, NOW);
   assert.deepEqual(found.map(({ title, next }) => [title, next]), [["shop", NextStep], ["db", ""], ["web", ""]]);
 });
 
-test("a domain without a healthy task needs attention, unless it redirects or is stopped", () => {
+test("a domain needs attention as much as the managers say", () => {
   const Certificate = { Expires: NOW, RenewBy: NOW };
-  const route = (Name, more) => ({ Name, Path: "", Tasks: 0, Certificate, ...more });
-  const starting = { IsStarting: true, Path: "/a" };
-  const Routes = [route("down"), route("down", starting), route("new", starting), route("www", { Redirect: "down" }), route("off", { IsStopped: true })];
-  const found = findProblems({ nodes: [], services: [], tasks: [], domains: domainsOf({ Routes, Nodes: ["h1"] }) }, NOW);
+  const route = (Name, Severity, Path = "") => ({ Name, Path, Tasks: 0, Certificate, Outage: Severity && { Severity } });
+  const Routes = [route("down", "error"), route("down", "warning", "/a"), route("new", "warning"), route("off")];
+  const found = needsAttention({ nodes: [], services: [], tasks: [], domains: domainsOf({ Routes, Nodes: ["h1"] }) }, NOW);
   assert.deepEqual(found.map(({ title, kind }) => `${title}: ${kind}`), ["down: bad", "new: warn"]);
-});
-
-test("a running site whose database is stopped is one problem, under its domain", () => {
-  const Problem = { Kind: "dependency", Severity: "note", Summary: "needs db, which is stopped", Cause: "", Remedy: "start it" };
-  const web = serviceOf({ ID: "w", Spec: { Name: "web", TaskTemplate: {} }, ServiceStatus: { RunningTasks: 1, DesiredTasks: 1, Problem } });
-  const Outage = { Severity: "note", Effect: "may fail", Reason: Problem.Summary, Remedy: Problem.Remedy };
-  const domains = domainsOf({ Routes: [{ Name: "a.test", Path: "", Service: "web", Tasks: 1, Outage }], Nodes: ["h1"] });
-  const found = findProblems({ nodes: [], services: [web], tasks: [], domains }, NOW);
-  assert.deepEqual(found.map(({ title, what, why, next }) => [title, what, why, next]), [["a.test", "may fail", "web needs db, which is stopped", "Start it."]]);
 });
 
 test("a task that is unhealthy or does not listen is not shown as running", () => {
