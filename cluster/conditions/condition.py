@@ -264,6 +264,8 @@ class _Reasons:
         service = self._service
         if not self._progress.is_done:
             return None
+        if held := [task for task in self._progress.waiting if task.status.error]:  # as in a drain
+            return self._of_task("waiting", "", "runs, but its replacement waits", held[-1])
         if (
             service.update_status is not None
             and service.update_status.state == "rollback_completed"

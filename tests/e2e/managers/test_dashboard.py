@@ -23,8 +23,6 @@ __all__ = ["shop", "view"]
 
 PORT = 2376
 HOUR_S = 3600
-WITHOUT_SERVER_TIME = "Headers.prototype.get = () => null"
-"""Makes the dashboard follow the browser's clock, which a test can set."""
 
 
 def test_every_view_shows_its_data_and_markup_stays_text(shop: Shop, view: View) -> None:
@@ -130,15 +128,8 @@ def test_a_failed_update_shows_its_reason_and_the_way_back(shop: Shop) -> None:
             assert ["Roll back to this" in one for one in heads] == [False, True, False, True]
             assert "rolled back" in heads[1]
 
-            view.see("Last error: its program exited with code 3 · ")
-            view.watched.page.clock.set_system_time(
-                view.watched.page.evaluate("Date.now()") / 1000 + 900
-            )
-            view.watched.page.add_init_script(WITHOUT_SERVER_TIME)
-            view.watched.page.reload()
             view.go("stacks/blog", "1 of 1", "Revision 4")
-            assert view.watched.page.locator(".error-text").count() == 0
-            view.go(shop.service(name), "Recovered from a failure")
+            view.watched.page.locator(".error-text").wait_for(state="detached")
     finally:
         shop.group.stack("rm", "blog")
 

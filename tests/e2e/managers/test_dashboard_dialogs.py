@@ -238,11 +238,11 @@ def check_drain(shop: Shop, view: View, asked: Asked) -> None:
     try:
         with stalled(group, asked.host):  # so that the move is still under way
             view.act("Drain", shows=["moves with data"], said=f"{name} is drained")
-            view.go("", f"the drain of {name} moves volume loose_notes")
+            view.go("stacks", "its replacement waits", f"drain of {name} moves volume loose_notes")
+            view.go("", "Needs attention")
             problems = view.watched.page.locator(".problems li")
-            problems.filter(has_text="loose_notes.1 runs, but its replacement waits").wait_for()
             for service in ("db", "files"):
-                down = problems.filter(has_text=f"asked_{service} is down")
+                down = problems.filter(has_text=f"asked_{service} 0 of 1")
                 down.filter(has_text=f"{name}, which is drained").wait_for()
         [moved] = group.wait_running("loose_notes", 1, without=[before.id])
         assert moved.host != asked.host

@@ -401,7 +401,7 @@ def test_the_doctor_and_the_dashboard_show_a_domain_without_a_healthy_task(
         opened(browser, address) as watched,
     ):
         main = watched.page.locator("main")
-        outage = main.filter(has_text="shop_web does not run: no node can run it")
+        outage = main.filter(has_text="shop_web: 0 of 1 tasks run: no node can run it")
         main.filter(has_text="app.test").wait_for()
         cluster.stack("node", "drain", "--wait", "h3")
         outage.wait_for()
