@@ -23,7 +23,7 @@ from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.orchestrator.outdated_tasks import present_tasks
 from cluster.orchestrator.update_failures import is_in_progress, is_paused
-from cluster.store.outages import is_lost, up_since
+from cluster.store.outages import is_lost, live_tasks, up_since
 from cluster.store.state import ClusterState
 from stack.engine_api.conditions import Phase, ReasonCode, StartWait
 from stack.engine_api.proxy import SERVICE as PROXY_SERVICE
@@ -103,6 +103,14 @@ def is_failing(state: ClusterState, service: Service, now: Timestamp) -> bool:
     progress = Progress(state, service, recent(now), needs_new_domains=True)
     has_trouble = progress.failed or progress.hopeless or progress.unplaced or progress.faulty
     return is_paused(service.update_status) or (bool(has_trouble) and not progress.is_filled)
+
+
+def is_starting(state: ClusterState, service: Service, now: Timestamp) -> bool:
+    """Whether a task is on its way, and its service has no other problem than a slow start."""
+    if all(task.status.state >= TaskState.RUNNING for task in live_tasks(state, service)):
+        return False
+    reason = problem_of(state, service, now)
+    return reason is None or reason.severity == "note" or reason.code == "port"
 
 
 def has_lost_node(state: ClusterState, services: Iterable[Service]) -> bool:

@@ -67,7 +67,7 @@ async def leading(node: MemoryNode, root: Path, clock: Any) -> AsyncIterator[Sim
     )
     PROXY.on_manager(manager)
     await node.store().update(start_replica)
-    duty, _ = manager.duties
+    duty, *_ = manager.duties
     async with running(duty()):
         yield manager
 

@@ -9,17 +9,16 @@ from collections.abc import Iterator, Set
 from typing import Final, NamedTuple
 
 from cluster.commands.deployments.leases import held_lease
+from cluster.conditions.condition import is_starting
 from cluster.locality.homes import homes_of
 from cluster.locality.service_needs import DECLARED, needed_services
 from cluster.model.messages.diagnosis import Finding
 from cluster.model.nodes.node import Node
 from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
-from cluster.model.tasks.task import Task
-from cluster.model.tasks.task_state import TaskState
 from cluster.model.tasks.volume_mounts import volumes_of_service
 from cluster.model.units import Timestamp
-from cluster.store.outages import live_tasks, up_since
+from cluster.store.outages import up_since
 from cluster.store.proxy import proxy_service
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import routes_of
@@ -106,7 +105,7 @@ def _stopped_services(
             stack_of(service.spec.labels) in rolling_back
             or not volumes.isdisjoint(volumes_of_service(service))
             or not node_ids.isdisjoint(_last_nodes(state, service))
-            or (moves_tasks and any(map(_is_starting, live_tasks(state, service))))
+            or (moves_tasks and is_starting(state, service, now))
         ):
             yield service
 
@@ -116,12 +115,6 @@ def _last_nodes(state: ClusterState, service: Service) -> set[str]:
     placed = (task for task in state.tasks_of_service(service.id) if task.node_id)
     in_order = sorted(placed, key=lambda task: task.meta.created_at)
     return set({task.place: task.node_id for task in in_order}.values())
-
-
-def _is_starting(task: Task) -> bool:
-    """Whether a task has a node and is on its way there, without following a failure."""
-    is_on_its_way = TaskState.ASSIGNED <= task.status.state < TaskState.RUNNING
-    return is_on_its_way and not task.restarts and task.status.failed_check is None
 
 
 def _sufferers(state: ClusterState, stopped: list[Service]) -> Iterator[Service]:

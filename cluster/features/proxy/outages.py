@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from cluster.conditions.faults import fault_of
+from cluster.conditions.condition import is_starting, problem_of
 from cluster.conditions.reasons import Reason
 from cluster.locality.service_needs import ALL_KINDS, needed_services
 from cluster.metrics import of_managers
@@ -19,7 +19,6 @@ from cluster.model.ids import ServiceId
 from cluster.model.messages.diagnosis import Finding, Severity, finding
 from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
-from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.store.outages import live_tasks, up_since
 from cluster.store.previews import is_preview
@@ -28,7 +27,6 @@ from cluster.store.service_domains import looping_domains
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import HttpRoute, routes_of
 from stack.engine_api.proxy import LOOP_REMEDY, STACK
-from stack.engine_api.task_reasons import UNPLACED
 from stack.engine_api.wording import name_some
 
 _MOST_NAMED: Final = 3  # a line of an alert is short
@@ -53,7 +51,7 @@ def outage_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
             if not route.redirect:
                 by_service.setdefault(service.id, []).append(route)
     if expected:
-        yield from _of_proxy(state, sorted(expected))
+        yield from _of_proxy(state, sorted(expected), now)
     if proxy_service(state) is None:
         return
     for service in filter(None, map(state.service, by_service)):
@@ -68,7 +66,7 @@ def domain_problems(
     ports = {route.port for route in routes}
     if not ports or service.spec.is_stopped:
         return {}
-    cause = fault_of(state, service, now)
+    cause = problem_of(state, service, now)
     of_ports = {port: _of_port(state, service, port, cause) for port in sorted(ports)}
     problems = {
         route.address: of_ports[route.port] or _of_requests(state, service, route)
@@ -92,19 +90,7 @@ def add_outage_metrics(page: MetricsPage, state: ClusterState) -> None:
             page.add(of_managers.DOMAIN_UP, has_proxy and answers, *labels)
 
 
-def is_starting(state: ClusterState, service: Service) -> bool:
-    """Whether a task is on its way, and follows no failure: as in an update or a volume's move."""
-    return any(
-        task.is_wanted
-        and task.status.state < TaskState.RUNNING
-        and not task.restarts
-        and task.status.failed_check is None
-        and task.status.reason not in UNPLACED
-        for task in state.tasks.each("service", service.id)
-    )
-
-
-def _of_proxy(state: ClusterState, addresses: Sequence[str]) -> Iterator[Finding]:
+def _of_proxy(state: ClusterState, addresses: Sequence[str], now: Timestamp) -> Iterator[Finding]:
     proxy = proxy_service(state)
     if proxy is None or proxy.spec.is_stopped:
         text = f"{_no_answer(addresses)}, as the reverse proxy is not started"
@@ -112,7 +98,7 @@ def _of_proxy(state: ClusterState, addresses: Sequence[str]) -> Iterator[Finding
         yield found.about(domains=addresses)
     elif not _serves(state, proxy):
         text = f"{_no_answer(addresses)}, as the reverse proxy has no healthy task"
-        severity: Severity = "warning" if is_starting(state, proxy) else "error"
+        severity: Severity = "warning" if is_starting(state, proxy, now) else "error"
         found = finding(severity, "services.proxy-down", None, text, f"stack ps {STACK}")
         yield found.about(domains=addresses)
 
@@ -159,9 +145,8 @@ def _of_port(
     remedy = f"see why: `stack service ps {service.spec.name}`"
     if is_silent and any(port in task.status.closed_ports for task in tasks):
         reason = f"accepts no connections on port {port}"
-    is_on_its_way = is_starting(state, service) or any(task.is_serving for task in tasks)
     has_failed = cause is not None and cause.severity != "note"
-    if is_silent and is_on_its_way and not has_failed:
+    if is_silent and not has_failed and any(not task.status.is_unhealthy for task in tasks):
         return DomainProblem("warning", is_silent, f"{reason} yet", remedy)
     return DomainProblem("error", is_silent, reason, remedy)
 

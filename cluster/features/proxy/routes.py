@@ -8,12 +8,13 @@ from cluster.api.context import RequestContext
 from cluster.api.error_response import json_response
 from cluster.api.request import ApiRequest
 from cluster.api.routing import Routes
+from cluster.conditions.condition import is_starting
 from cluster.features.proxy import attempts
 from cluster.features.proxy.certificates import DomainStatus, statuses
 from cluster.features.proxy.deliveries import lost_nodes, running_replicas
 from cluster.features.proxy.dns_zones import certificate_name
 from cluster.features.proxy.leader import ProxyKeeper
-from cluster.features.proxy.outages import DomainProblem, domain_problems, is_starting
+from cluster.features.proxy.outages import DomainProblem, domain_problems
 from cluster.features.proxy.renewal import request_renewal
 from cluster.features.proxy.rules import possible_replicas
 from cluster.features.proxy.storage import local_root
@@ -65,7 +66,7 @@ async def show_proxy(api: RequestContext, request: ApiRequest) -> web.StreamResp
             "Protocol": route.protocol or "http",
             "HasPassword": bool(route.password),
             "IsStopped": service.spec.is_stopped,
-            "IsStarting": is_starting(state, service),
+            "IsStarting": is_starting(own, service, api.clock.now()),
             "IsPublic": route.public,
             "StripsPrefix": route.strip_prefix,
             **_attempt_json(domains[route.name], now_s),

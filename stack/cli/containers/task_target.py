@@ -69,7 +69,7 @@ def find_replicas(client: EngineClient, text: str, index: int = 0) -> Replicas:
     place = str(index) if index else place
     tasks = client.tasks({"service": service["ID"], "desired-state": "running"})
     running = [one for one in tasks if one["Status"]["State"] == "running"]
-    starting = [one for one in tasks if _is_starting(one)]
+    starting = [one for one in tasks if _awaits_readiness(one)]
     reachable = [*sorted(running, key=lambda one: one.get("Slot") or 0), *starting]
     for task in reachable:
         if place and place in _places(client, task):
@@ -166,7 +166,7 @@ def _places(client: EngineClient, task: Task) -> tuple[str, ...]:
     return task["NodeID"], node_name(client.node(task["NodeID"]))
 
 
-def _is_starting(task: Task) -> bool:
+def _awaits_readiness(task: Task) -> bool:
     """Whether a task's container runs, and waits for its health check or a domain's port."""
     status = task["Status"]
     awaits_port = status["State"] == "starting" and bool(status.get("ClosedPorts"))

@@ -445,7 +445,7 @@ def sets_with_id(
     return [with_anonymous(state, kept) for kept in found if merit(kept) == best]
 
 
-def is_starting(state: ClusterState, group: BackupGroup, node_id: NodeId) -> bool:
+def is_about_to_write(state: ClusterState, group: BackupGroup, node_id: NodeId) -> bool:
     """Whether a task of a group's services is about to run on a node.
 
     A task that only waits for the port of a domain has set its data up, and may wait for hours.

@@ -13,7 +13,7 @@ from cluster.features.backups.rules.groups import (
     BackupGroup,
     BackupSet,
     current_backups,
-    is_starting,
+    is_about_to_write,
 )
 from cluster.features.backups.rules.pauses import WAYS_OUT, delays_retry, last_pause
 from cluster.features.volumes.rules import common_source, source_of
@@ -64,7 +64,7 @@ def waits_for_start(
     """Whether a scheduled run waits, as a database that is half set up makes no good backup."""
     newest_at = max(last_at(state, name) for name in group.names)
     is_overdue = 0 < newest_at <= now - _STARTING_INTERVALS * group.every_ns
-    return not is_overdue and is_starting(state, group, node_id)
+    return not is_overdue and is_about_to_write(state, group, node_id)
 
 
 def slow_volumes(

@@ -18,7 +18,7 @@ from cluster.features.backups.rules.groups import (
     by_run,
     group_of,
     groups_of,
-    is_starting,
+    is_about_to_write,
     lacks_room,
     last_backup_at,
     volumes_in,
@@ -157,7 +157,7 @@ def _can_join(state: ClusterState, group: BackupGroup) -> bool:
             dumping_task(state, group, name, source)
     except ClusterError:
         return False
-    return is_sound(state, group) and not is_starting(state, group, source.id)
+    return is_sound(state, group) and not is_about_to_write(state, group, source.id)
 
 
 def still_wanted(state: ClusterState, groups: Sequence[BackupGroup]) -> list[BackupGroup]:

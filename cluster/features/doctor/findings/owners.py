@@ -26,4 +26,5 @@ def with_stacks(state: ClusterState, found: Sequence[Finding]) -> Iterator[Findi
         stacks |= {of_volumes.get(name) or preview_owning(state, name) for name in problem.volumes}
         stacks |= {of_domains.get(name, "") for name in problem.domains}
         has_one = len(stacks) == 1 or all(is_preview(state, stack) for stack in stacks)
-        yield replace(problem, stack=min(stacks)) if stacks and has_one else problem
+        common = min(stacks, default="") if has_one else ""
+        yield replace(problem, stack=problem.stack or common)

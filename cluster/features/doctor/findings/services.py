@@ -13,6 +13,7 @@ from cluster.dispatcher.node_queries import Response
 from cluster.model.ids import NodeId, ServiceId
 from cluster.model.messages.diagnosis import Finding, NodeDiagnosis, TaskLimits, finding
 from cluster.model.nodes.node import Node
+from cluster.model.stack import stack_of
 from cluster.model.tasks.explanations import explain
 from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState
@@ -46,7 +47,7 @@ def service_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
         found = finding(reason.severity, reason.code, node, text, reason.remedy)
         is_serving = any(task.is_serving for task in state.tasks.each("service", service.id))
         found = replace(found, affects_visitors=reason.severity == "note" and is_serving)
-        yield found.about(services=[name, *reason.services])
+        yield found.about(stack=stack_of(service.spec.labels), services=[name, *reason.services])
 
 
 def database_findings(state: ClusterState) -> Iterator[Finding]:
@@ -57,9 +58,8 @@ def database_findings(state: ClusterState) -> Iterator[Finding]:
     users = {one: task for task in running for one in task.status.unsafe_databases}
     for database, task in users.items():
         text = f"service {database.problem}"
-        found = finding(
-            "warning", "volumes.sqlite", state.node(task.node_id), text, database.remedy
-        )
+        node = state.node(task.node_id)
+        found = finding("warning", "volumes.sqlite", node, text, database.remedy)
         yield found.about(services=[task.service_name], key=database.problem)
 
 

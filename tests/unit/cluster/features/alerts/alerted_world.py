@@ -55,8 +55,8 @@ class World:
     def change(self, **members):
         self.store.put(replace(self.store.view().cluster, **members))
 
-    def wait_for_node(self, error="no suitable node"):
-        self.store.put(make_task("t", WEB, state=TaskState.PENDING, error=error))
+    def wait_for_node(self):
+        self.store.put(make_task("t", WEB, state=TaskState.PENDING, error="no suitable node"))
 
     @asynccontextmanager
     async def term(self):

@@ -174,10 +174,12 @@ def test_work_on_a_volume_explains_its_stack_and_its_dependents(node, hold, expe
     assert patience_s(state, volumes=["shop_data"]) >= expected_s
 
 
-@pytest.mark.parametrize(("restarts", "expected_s"), [(0, OVERRUN_S), (1, 0)])
-def test_a_task_that_has_moved_may_start_slowly_but_not_crash(restarts, expected_s):
-    old = make_task("old", WEB, node="h1", state=TaskState.SHUTDOWN, desired=TaskState.SHUTDOWN)
-    new = make_task("new", WEB, node="h2", state=TaskState.STARTING, made_at=1, restarts=restarts)
+@pytest.mark.parametrize(
+    ("end", "expected_s"), [(TaskState.SHUTDOWN, OVERRUN_S), (TaskState.FAILED, 0)]
+)
+def test_a_task_that_has_moved_may_start_slowly_but_not_crash(end, expected_s):
+    old = make_task("old", WEB, node="h2", state=end, desired=TaskState.SHUTDOWN)
+    new = make_task("new", WEB, node="h2", state=TaskState.STARTING, made_at=1)
     state = make_state(CLUSTER, rebooting(), make_node("h2"), WEB, old, new)
     assert patience_s(state, services=["web"]) == expected_s
 

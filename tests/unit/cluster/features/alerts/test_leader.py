@@ -9,6 +9,7 @@ from cluster.features.doctor.findings.cluster import findings
 from cluster.features.doctor.leader.queries import ASK_EVERY_S
 from cluster.model.cluster import AlertReceiver
 from cluster.model.messages.diagnosis import finding
+from cluster.model.services.container import Mount
 from cluster.model.services.service import UpdateStatus
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.volumes.volume import VolumeHold, VolumeHome
@@ -74,7 +75,12 @@ async def test_short_problems_and_a_long_move_of_a_volume_cause_no_message(world
             assert await world.within(50) == []
         hold = VolumeHold(id="1", reason="is being moved to h2")
         world.change(volume_homes={"db": VolumeHome(node_id="h1", node_name="h1", hold=hold)})
-        world.wait_for_node(f"volume db {hold.reason}")
+        template = WEB.spec.task_template
+        mounts = (Mount(type="volume", source="db", target="/data"),)
+        template = replace(template, container_spec=replace(template.container, mounts=mounts))
+        web = replace(WEB, spec=replace(WEB.spec, task_template=template))
+        error = f"volume db {hold.reason}"
+        world.store.put(web, make_task("t", web, state=TaskState.PENDING, error=error))
         assert await world.within(600) == []
 
 

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition, Unavailable
 from cluster.features.backups.leader.dump_waits import until_read
-from cluster.features.backups.rules.groups import BackupSet, group_of, is_starting
+from cluster.features.backups.rules.groups import BackupSet, group_of, is_about_to_write
 from cluster.features.backups.rules.plans import dumping_task
 from cluster.features.backups.rules.restore_test_orders import order_for
 from cluster.locality.paths import has_run
@@ -34,7 +34,7 @@ def start(lab: Lab, **status: Any) -> Task:
 async def test_backups_wait_for_a_check_but_not_for_a_port(lab: Lab, status, waits) -> None:
     start(lab, **status)
     state = lab.store.view()
-    assert is_starting(state, group_of(state, "data"), "a") == waits
+    assert is_about_to_write(state, group_of(state, "data"), "a") == waits
 
 
 @pytest.mark.parametrize("status", [CLOSED, UNHEALTHY])

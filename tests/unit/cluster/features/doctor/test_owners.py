@@ -19,6 +19,7 @@ from tools.support.builders import make_service, make_state
         ({"volumes": ["uploads"]}, "shop"),
         ({"domains": ["shop.test"]}, "shop"),
         ({"stack": "blog"}, "blog"),
+        ({"stack": "blog", "services": ["shop_web"]}, "blog"),
         ({"services": ["uploads"]}, ""),
         ({"services": ["shop_web", "other"]}, ""),
         ({}, ""),

@@ -53,16 +53,18 @@ def task(of: Service, age_s: int = 900, node: str = "up", slot: int = 1, **statu
 
 
 def unhealthy(of: Service) -> Task:
-    return task(of, failed_check=FailedCheck(), error=CHECK)
+    error = {"error": CHECK, "reason": "unhealthy", "detail": "status 500"}
+    return task(of, failed_check=FailedCheck(), **error)
 
 
 def closed(age_s: int, state: TaskState = TaskState.RUNNING) -> Task:
     error = "accepts no connections on port 80"
-    return task(WEB, age_s, state=state, closed_ports=(80,), error=error)
+    return task(WEB, age_s, state=state, closed_ports=(80,), error=error, reason="port-closed")
 
 
 def replaced(age_s: int) -> Task:
-    return replace(task(WEB, age_s, state=TaskState.SHUTDOWN, error=CHECK), is_restarted=True)
+    ended = task(WEB, age_s, state=TaskState.SHUTDOWN, error=CHECK, reason="unhealthy")
+    return replace(ended, is_restarted=True)
 
 
 def state_of(*objects: StoredObject) -> ClusterState:
@@ -121,8 +123,10 @@ def test_a_start_beside_the_old_task_alerts_only_after_minutes() -> None:
 
 def test_a_recovery_is_shown_in_place_of_the_fencing_before_it() -> None:
     error = "its node has stopped it after 60s without a manager (failover_after)"
-    fenced = task(DB, 90, state=TaskState.FAILED, error=error)
-    starting = {"state": TaskState.STARTING, "error": "not healthy yet: recovering"}
+    fenced = task(DB, 90, state=TaskState.FAILED, error=error, reason="fenced")
+    error = "not healthy yet: recovering"
+    starting = {"state": TaskState.STARTING, "error": error, "reason": "not-healthy-yet"}
+    starting["detail"] = "recovering"
     [early] = lines(DB, fenced, task(DB, 20, **starting))
     [late] = lines(DB, fenced, task(DB, 80, failed_check=FailedCheck(has_data=True), **starting))
     assert early.endswith("recovering")

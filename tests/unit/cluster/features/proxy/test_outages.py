@@ -35,17 +35,19 @@ def site(*routes: object, replicas: int = 1) -> Service:
 
 
 def test_an_outage_is_one_problem_from_its_start_to_its_end() -> None:
-    tasks = (
-        make_task("w", WEB, state=TaskState.STARTING),
-        make_task("w", WEB, state=TaskState.STARTING, restarts=1),
-        make_task("w", WEB, state=TaskState.PENDING, error="no suitable node", reason="no-node"),
-        make_task("w", WEB, state=TaskState.COMPLETE),
-        replace(SERVING, status=replace(SERVING.status, is_unhealthy=True)),
+    starting = make_task("next", WEB, state=TaskState.STARTING, made_at=1)
+    crashed = make_task("w", WEB, state=TaskState.FAILED, desired=TaskState.SHUTDOWN)
+    steps = (
+        [starting],
+        [crashed, starting],
+        [make_task("w", WEB, state=TaskState.PENDING, error="no suitable node", reason="no-node")],
+        [make_task("w", WEB, state=TaskState.COMPLETE)],
+        [replace(SERVING, status=replace(SERVING.status, is_unhealthy=True))],
     )
-    problems = [one for task in tasks for one in found(*PROXY, WEB, task)]
+    problems = [one for tasks in steps for one in found(*PROXY, WEB, *tasks)]
     assert [one.severity for one in problems] == ["warning", *["error"] * 4]
     assert len({one.subject for one in problems}) == 1
-    assert not found(*PROXY, WEB, SERVING, replace(tasks[1], id="next"))
+    assert not found(*PROXY, WEB, SERVING, starting)
 
 
 def test_an_alert_has_one_line_for_all_domains_of_a_service() -> None:
