@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from cluster.conditions.faults import fault_of
 from cluster.dispatcher.network_views import NetworkViews
 from cluster.features.backups.failover_findings import key_warnings
 from cluster.features.backups.leader import recovery
@@ -19,7 +20,6 @@ from cluster.locality.storage import Storage
 from cluster.model.networks.network_view import SEARCH_DOMAIN
 from cluster.model.tasks.task import FailedCheck
 from cluster.network.names.dns_records import build_directory, look_up
-from cluster.orchestrator.service_problems import service_problem
 from cluster.store.transaction import Transaction
 from tests.simulation.many_sites import Sites, part
 from tests.support.cluster_model import Behaviour
@@ -193,11 +193,11 @@ def test_an_unhealthy_container_is_spared_while_the_database_in_its_variable_is_
     model.behaviours["postgres:17"] = Behaviour(start_s=400)
     model.kill_container(model.running(service_of(model, "db").id)[0])
     model.run_for(10)
-    assert service_problem(model.state, service_of(model, "web"), model.now) is None
+    assert fault_of(model.state, service_of(model, "web"), model.now) is None
     task = fail_check(model, "web")
     model.run_for(300)
     assert is_kept(model, task)
-    problem = service_problem(model.state, service_of(model, "web"), model.now)
+    problem = fault_of(model.state, service_of(model, "web"), model.now)
     assert problem.summary.startswith("needs shop_db")
     model.run_for(300)
     assert not is_kept(model, task)

@@ -1,32 +1,31 @@
 """What the leader and a waiting client conclude from failed checks and closed ports.
 
-The reconcilers, the API's conversions and the client's wait are real. Nodes and time are simulated.
+The reconcilers, the route that judges a wait, and the client's wait are real. Nodes and time are simulated.
 """
 
 import heapq
+import json
 from collections.abc import Callable
+from types import SimpleNamespace
 from typing import Any, NamedTuple
 
 import pytest
 from msgspec.structs import replace
 
-from cluster.api.convert.services import service_json
-from cluster.api.convert.tasks import task_json
+from cluster.api.routes.conditions import judge_wait
 from cluster.commands.deployments.stacks import Deployment, WantedService, Watch, deploy_stack
+from cluster.conditions.condition import condition_of
 from cluster.locality.claims import observe
 from cluster.model.services.service import RestartPolicy, UpdateConfig
 from cluster.model.stack import Rollout
 from cluster.model.tasks.task import FailedCheck, Task, TaskError
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, after
-from cluster.orchestrator.outdated_tasks import present_tasks
-from cluster.store.service_domains import domains_of
 from cluster.store.transaction import Transaction
 from stack.deploy.events import WarningEvent
 from stack.deploy.options import WaitOptions
 from stack.deploy.poller import Poller
-from stack.deploy.waiting.converge import converge, list_ended
-from stack.deploy.waiting.progress import may_resume
+from stack.deploy.waiting.converge import converge, mark_now
 from stack.engine_api.extensions import Extensions, HttpRoute, label_text
 from stack.engine_api.well_known import EXTENSION_LABEL
 from stack.errors import NotConverged, RolledBack, TimedOut
@@ -36,13 +35,30 @@ from tools.support.builders import make_cluster, make_network, make_service
 
 TIMEOUT_S = 200
 CHECK = FailedCheck(lead_ns=2 * SECOND_NS, has_data=True)
-UNHEALTHY = {"failed_check": CHECK, "error": "dockerexec: unhealthy container: 500"}
-IMPORTING = {"failed_check": CHECK, "error": "not healthy yet: no response"}
-BROKEN = {"failed_check": CHECK, "error": "not healthy yet: sh: curl: not found (advice)"}
-HEALTHY = {"failed_check": None, "error": ""}
-CLOSED = {"closed_ports": (80,), "open_ports": (), "error": "accepts no connections on port 80"}
-OPEN = {"closed_ports": (), "open_ports": (80,), "error": ""}
-GIVES_UP = {"state": TaskState.COMPLETE, "port_wait_ns": 20 * SECOND_NS, "error": ""}
+UNHEALTHY = {
+    "failed_check": CHECK,
+    "reason": "unhealthy",
+    "error": "dockerexec: unhealthy container: 500",
+}
+IMPORTING = {
+    "failed_check": CHECK,
+    "reason": "not-healthy-yet",
+    "error": "not healthy yet: no response",
+}
+BROKEN = IMPORTING | {
+    "failed_check": replace(CHECK, is_broken=True),
+    "error": "not healthy yet: sh: curl: not found (advice)",
+}
+NO_ERROR = {"reason": "", "error": ""}
+HEALTHY = {"failed_check": None, **NO_ERROR}
+CLOSED = {
+    "closed_ports": (80,),
+    "open_ports": (),
+    "reason": "port-closed",
+    "error": "accepts no connections on port 80",
+}
+OPEN = {"closed_ports": (), "open_ports": (80,), **NO_ERROR}
+GIVES_UP = {"state": TaskState.COMPLETE, "port_wait_ns": 20 * SECOND_NS, **NO_ERROR}
 SILENT = "shop.test does not answer: its container accepts no connections on port 80"
 
 
@@ -105,11 +121,15 @@ class Site(ClusterModel):
         self, *what: str, stable_s: float = 5, timeout_s: float = TIMEOUT_S, **keys: Any
     ) -> None:
         client: Any = Api(self)
-        seen = list_ended(client, "shop")
+        mark = mark_now(client, [service.id for service in self.state.services])
         self.send(*what, **keys)
+        self.wait(WaitOptions(timeout_s, stable_s), mark=mark)
+
+    def wait(self, waiting: WaitOptions, **keys: Any) -> None:
+        client: Any = Api(self)
         ids = [service.id for service in self.state.services]
         poller = Poller(lambda: self.passed_s, self.run_for)
-        converge(client, "shop", ids, seen, WaitOptions(timeout_s, stable_s), self._note, poller)
+        converge(client, ids, waiting, self._note, poller, **keys)
 
     def deploy_atomically(self, *what: str, stable_s: int = 5, **keys: Any) -> Rollout:
         self.run_for(1)
@@ -174,26 +194,14 @@ class Api:
     def __init__(self, site: Site) -> None:
         self._site = site
 
-    def now_s(self) -> float:
-        return self._site.now / SECOND_NS
-
-    def nodes(self) -> list[Any]:
-        return []
-
-    def tasks(self, filters: dict[str, str]) -> list[Any]:
-        state = self._site.state
-        tasks = list(state.tasks)
-        if "_up-to-date" in filters:
-            tasks = [task for one in state.services for task in present_tasks(state, one)]
-        return [task_json(task, state) for task in tasks]
-
-    def services(self, *_: object, **__: object) -> list[Any]:
-        state = self._site.state
-        shown = []
-        for service in state.services:
-            answered = [one.address for one in domains_of(state, service) if one.has_answered]
-            shown.append(service_json(service, state) | {"AnsweredDomains": answered})
-        return shown
+    def judge_wait(self, query: dict[str, Any]) -> Any:
+        context = SimpleNamespace(
+            state=self._site.state,
+            clock=SimpleNamespace(now=lambda: self._site.now),
+            node=SimpleNamespace(extensions=SimpleNamespace(members_of=lambda _: {})),
+        )
+        request = SimpleNamespace(query={key: str(value) for key, value in query.items()})
+        return json.loads(judge_wait.__wrapped__(context, request).body)
 
 
 @pytest.fixture
@@ -202,8 +210,8 @@ def site() -> Site:
 
 
 def is_resumable(site: Site) -> bool:
-    [service] = Api(site).services()
-    return may_resume(service, Api(site).tasks({"_up-to-date": "true"}))
+    [service] = site.state.services
+    return condition_of(site.state, service, site.now).can_resume
 
 
 def test_a_task_that_turns_unhealthy_while_monitored_pauses_the_update(site: Site) -> None:
@@ -224,7 +232,7 @@ def test_a_rollback_names_the_task_that_it_has_stopped(site: Site, image: str, t
     site.deploy("good", update=update)
     with pytest.raises(RolledBack, match=text) as raised:
         site.deploy(image, update=update)
-    assert len(raised.value.failed) == 1
+    assert site.state.task(raised.value.task_id)
     assert site.active_images == ["good"]
 
 
@@ -257,7 +265,7 @@ def test_an_update_does_not_pass_a_faulty_task(site: Site, image: str) -> None:
 def test_a_task_that_stays_unhealthy_fails_the_stable_time_early(site: Site) -> None:
     with pytest.raises(NotConverged, match="web: a task stays unhealthy") as raised:
         site.deploy("sick-later", stable_s=40)
-    assert len(raised.value.failed) == 1
+    assert site.state.task(raised.value.task_id)
     assert site.passed_s < 30
 
 
@@ -360,7 +368,7 @@ def test_a_domain_that_has_answered_must_answer_again(site: Site) -> None:
     assert rollout.task_id
     with pytest.raises(TimedOut, match=SILENT) as raised:
         site.deploy("awaits-port", port=80, timeout_s=40)
-    assert len(raised.value.failed) == 1
+    assert site.state.task(raised.value.task_id)
 
 
 def test_a_changed_port_is_not_taken_for_open_before_its_node_has_looked(site: Site) -> None:
@@ -395,13 +403,10 @@ def test_other_commands_than_a_deployment_give_a_new_domain_one_short_wait(
 def test_a_deployment_waits_for_a_slow_first_start_until_its_timeout(site: Site) -> None:
     site.images["slow"] = Image(0.1, {0: CLOSED, 80: OPEN})
     site.send("slow", port=80)
-    client: Any = Api(site)
-    ids = [service.id for service in site.state.services]
-    poller = Poller(lambda: site.passed_s, site.run_for)
     with pytest.raises(TimedOut, match=SILENT) as raised:
-        converge(client, "shop", ids, (), WaitOptions(50, 5), print, poller, needs_all_domains=True)
-    assert len(raised.value.failed) == 1
-    converge(client, "shop", ids, (), WaitOptions(50, 5), print, poller, needs_all_domains=True)
+        site.wait(WaitOptions(50, 5), is_deployment=True)
+    assert site.state.task(raised.value.task_id)
+    site.wait(WaitOptions(50, 5), is_deployment=True)
 
 
 def test_a_new_domain_fails_only_the_atomic_release_of_its_own_service(site: Site) -> None:

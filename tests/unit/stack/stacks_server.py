@@ -45,6 +45,10 @@ class StacksServer(EngineServer):
             return {"Services": ids, "Revision": 5, "FormerRevision": 4, "IsWatched": True, "Warnings": []}  # fmt: skip
         if path.endswith("/stacks/shop/revisions"):
             return self.history
+        if path.endswith("/stacks/shop/rollout"):
+            rollout = self.rollouts.pop(0) if len(self.rollouts) > 1 else self.rollouts[0]
+            usual = {"IsLeft": False, "Kept": [], "Culprits": [], "Task": ""}
+            return {"Rollout": usual | rollout if rollout else None, "HasServices": True, "Services": []}  # fmt: skip
         if path.endswith("/stacks/shop") and "try" not in query:
             rollout = self.rollouts.pop(0) if len(self.rollouts) > 1 else self.rollouts[0]
             shown = {"Name": "shop", "Revision": 5, "Rollout": rollout}

@@ -10,7 +10,6 @@ from cluster.model.services.service import RestartPolicy
 from cluster.model.tasks.observed_container import ObservedContainer, completion_message
 from cluster.model.tasks.task_state import TaskState
 from cluster.store.transaction import Transaction
-from stack.engine_api.rollout_rules import RESTART_LOOP, RESTART_LOOP_REMEDY
 from stack.engine_api.well_known import MAY_COMPLETE_LABEL
 from tests.support.cluster_model import ClusterModel
 from tools.support.builders import make_cluster, make_node, make_service
@@ -83,4 +82,6 @@ def test_the_doctor_names_a_loop_that_nobody_has_asked_for(restart, is_stopped, 
     exit_with_0(model, is_stopped=is_stopped)
     assert findings(model) == []
     exit_with_0(model, is_stopped=is_stopped)
-    assert findings(model) == [(f"service seed: {RESTART_LOOP}", RESTART_LOOP_REMEDY)] * is_named
+    text = "service seed: it ends with exit code 0 and is started again"
+    remedy = 'a job needs restart: "no", a server restart: always'
+    assert findings(model) == [(text, remedy)] * is_named

@@ -1,6 +1,5 @@
 """No change ends backups, a failover, the last domain or a password, unless the user says so."""
 
-import asyncio
 import shlex
 from copy import deepcopy
 from pathlib import Path
@@ -10,8 +9,6 @@ from msgspec.structs import replace
 
 from cluster.locality.homes import set_home
 from cluster.model.volumes.volume import AnonymousVolume, VolumeBackup, VolumeHome
-from stack.deploy.waiting.domain_rollback import _roll_back
-from stack.engine.client import EngineClient
 from stack.engine_api.backup_policy import BACKUPS_LABEL, DEFAULTS_LABEL
 from stack.engine_api.well_known import EXTENSION_LABEL
 from tests.unit.cluster.rules.shop_project import DEPLOY, DRY_RUN, Shop, accepts_in, shop
@@ -311,15 +308,6 @@ async def test_no_command_takes_a_password_unasked(private: Shop, command, file)
 async def test_a_removed_stack_returns_with_its_password(private: Shop) -> None:
     await private("rm", "shop")
     assert await private.refused(*DEPLOY, file=PUBLIC) == ["shop.example.com"]
-
-
-async def test_the_rollback_of_a_silent_service_needs_no_consent(private: Shop) -> None:
-    def roll_back() -> None:
-        with EngineClient.at(private.host[1]) as client:
-            _roll_back(client, client.service("shop_web"))
-
-    await asyncio.to_thread(roll_back)
-    assert "password" not in private.state.service_by_name("shop_web").spec.labels[EXTENSION_LABEL]
 
 
 async def test_a_preview_needs_consent_only_to_open_something(shop: Shop) -> None:

@@ -9,8 +9,9 @@ from msgspec.structs import replace
 from cluster.commands.access.token_scope import check_changes
 from cluster.commands.deployments.rollbacks import roll_back_stack
 from cluster.commands.deployments.stacks import Deployment, WantedService, Watch, deploy_stack
+from cluster.conditions.progress import RECENT_MINUTES
 from cluster.features.doctor.findings.rollbacks import rollback_findings
-from cluster.features.doctor.findings.services import MINUTES, service_findings
+from cluster.features.doctor.findings.services import service_findings
 from cluster.model.messages.diagnosis import headline
 from cluster.model.services.service import (
     GlobalMode,
@@ -88,7 +89,7 @@ def rolled_back(request: pytest.FixtureRequest) -> Shop:
     shop = Shop()
     shop.deploy(web(action="rollback"))
     if request.param == "stack":
-        shop.deploy(web("crash:2", "rollback"), atomic=ATOMIC)
+        shop.deploy(web("crash:2", "rollback"), watch=ATOMIC)
         assert shop.problems() == [STACK_IS_BACK]
     else:
         shop.deploy(web("crash:2", "rollback"))
@@ -142,14 +143,14 @@ def test_a_rollback_of_a_service_by_a_user_is_no_finding() -> None:
 
 def test_a_first_deployment_that_was_removed_is_found() -> None:
     shop = Shop()
-    shop.deploy(web("crash:2"), atomic=ATOMIC)
+    shop.deploy(web("crash:2"), watch=ATOMIC)
     assert shop.problems() == ["the first deployment of stack shop has failed and was removed"]
 
 
 def test_the_first_crash_of_a_new_release_is_found() -> None:
     shop = Shop()
     shop.deploy(web())
-    shop.deploy(web("crash:400"), atomic=ATOMIC, then_s=390)
+    shop.deploy(web("crash:400"), watch=ATOMIC, then_s=390)
     assert shop.problems() == []
     shop.run_for(60)
     assert shop.problems() == ["service shop_web: a task has failed soon after its update"]
@@ -158,7 +159,7 @@ def test_the_first_crash_of_a_new_release_is_found() -> None:
 def test_a_single_crash_long_after_the_update_is_no_finding() -> None:
     shop = Shop()
     shop.deploy(web())
-    shop.deploy(web("crash:700"), then_s=MINUTES * 60 + 150)
+    shop.deploy(web("crash:700"), then_s=RECENT_MINUTES * 60 + 150)
     assert any(task.status.error for task in shop.state.tasks)
     assert shop.problems() == []
 
@@ -193,7 +194,7 @@ def test_an_atomic_deployment_waits_for_a_job_although_its_dependent_is_unchange
 ) -> None:
     shop = Shop()
     shop.deploy(migrate("job:1"), after(web(), "shop_migrate", "service_completed_successfully"))
-    shop.deploy(migrate(image), atomic=ATOMIC, then_s=20)
+    shop.deploy(migrate(image), watch=ATOMIC, then_s=20)
     assert shop.state.stack_by_name("shop").rollout.state == "under way"
     shop.run_for(60)
     assert shop.state.stack_by_name("shop").rollout.state == outcome
@@ -201,5 +202,5 @@ def test_an_atomic_deployment_waits_for_a_job_although_its_dependent_is_unchange
 
 def test_an_atomic_deployment_does_not_wait_for_a_server_without_restarts() -> None:
     shop = Shop()
-    shop.deploy(migrate("i:1"), after(web(), "shop_migrate", "service_started"), atomic=ATOMIC)
+    shop.deploy(migrate("i:1"), after(web(), "shop_migrate", "service_started"), watch=ATOMIC)
     assert shop.state.stack_by_name("shop").rollout.state == "held"

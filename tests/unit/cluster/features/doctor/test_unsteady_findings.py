@@ -3,10 +3,10 @@
 import pytest
 from msgspec.structs import replace
 
+from cluster.conditions.faults import fault_of
 from cluster.features.doctor.findings.services import service_findings
 from cluster.features.doctor.findings.unsteady import bad_path_findings, silence_findings
 from cluster.model.networks.reach import BadPath, Reach, Silence
-from cluster.orchestrator.service_problems import service_problem
 from tests.unit.cluster.dispatcher.network_objects import FRONT, WEB, node, task
 from tools.support.builders import make_cluster, make_state, seconds
 
@@ -38,19 +38,19 @@ def test_a_path_that_both_ends_report_is_named_once(is_lossy, severity, fault):
     state = state_with(*ends)
     [found] = bad_path_findings(state)
     assert (found.severity, found.text) == (severity, f"{fault} b in the networks of tasks")
-    assert f"a {found.text}" in service_problem(state, WEB, NOW).summary
+    assert f"a {found.text}" in fault_of(state, WEB, NOW).summary
     assert not list(service_findings(state, NOW))
 
 
 def test_a_path_to_a_node_that_is_down_is_no_second_finding():
     state = state_with(missing(node("a", 1), "b"), node("b", 2, state="down"))
     assert not list(bad_path_findings(state))
-    assert service_problem(state, WEB, NOW) is None
+    assert fault_of(state, WEB, NOW) is None
 
 
 def test_a_path_between_other_nodes_is_no_problem_of_a_service():
     state = state_with(node("a", 1), missing(node("b", 2), "c"), node("c", 3))
-    assert service_problem(state, WEB, NOW) is None
+    assert fault_of(state, WEB, NOW) is None
 
 
 def test_one_stall_is_a_note_for_ten_minutes():
@@ -58,7 +58,7 @@ def test_one_stall_is_a_note_for_ten_minutes():
     [found] = silence_findings(state, NOW)
     assert found.text.startswith("stood still for 6 s")
     assert (found.severity, found.affects_visitors) == ("note", False)
-    assert service_problem(state, WEB, NOW) is None
+    assert fault_of(state, WEB, NOW) is None
     assert not list(silence_findings(state, seconds(1501)))
 
 
@@ -67,4 +67,4 @@ def test_a_node_that_keeps_losing_contact_is_announced():
     [found] = silence_findings(state, NOW)
     assert "keeps losing contact with the managers: 3 times within 10 minutes" in found.text
     assert found.affects_visitors
-    assert "a, which keeps losing contact" in service_problem(state, WEB, NOW).summary
+    assert "a, which keeps losing contact" in fault_of(state, WEB, NOW).summary

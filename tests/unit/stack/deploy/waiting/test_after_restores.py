@@ -1,22 +1,12 @@
-"""Commands neither count the crashes before a restore, nor advise an image that it has outdated."""
+"""Commands advise no image that a restore has outdated."""
 
 from typing import Any
 from unittest.mock import Mock
 
 import pytest
 
-from stack.deploy.waiting.after_restores import failures_before_stops
 from stack.deploy.waiting.way_back import way_back
 from stack.engine_api.backup_policy import BackupPolicy
-
-
-def test_only_failures_before_a_stop_of_the_same_slot_are_past() -> None:
-    history = [(1, "failed"), (2, "failed"), (1, "shutdown"), (1, "failed")]
-    tasks: Any = [
-        {"ID": f"t{n}", "CreatedAt": str(n), "Slot": slot, "Status": {"State": state}}
-        for n, (slot, state) in enumerate(history)
-    ]
-    assert failures_before_stops(tasks) == {"t0"}
 
 
 def spec(name: str, version: int, *, has_dump: bool = False) -> dict[str, Any]:

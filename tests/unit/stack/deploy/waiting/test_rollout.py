@@ -1,4 +1,4 @@
-"""Following an atomic deployment: its messages and its result."""
+"""Following a deployment: its messages and its result."""
 
 from pathlib import Path
 from typing import Any
@@ -7,13 +7,18 @@ import pytest
 
 from stack.deploy.events import AnyEvent, FailureEvent, WarningEvent
 from stack.deploy.poller import Poller
-from stack.deploy.waiting.deployment_status import describe_rollout, pending_rollout, stack_state
-from stack.deploy.waiting.rollout import follow_rollout
+from stack.deploy.waiting.deployment_status import describe_rollout
+from stack.deploy.waiting.rollout import RolloutWatch
 from stack.engine.client import EngineClient
 from stack.errors import NotConverged, RolledBack, TimedOut, Unschedulable
-from tests.unit.stack.engine_server import EngineServer, Failure, serving
+from tests.unit.stack.engine_server import EngineServer, serving
 
-FAILED = {"Failure": "failed", "Reason": "shop_web: a task cannot run: no", "Task": "t9"}
+FAILED = {
+    "Failure": "failed",
+    "Reason": "shop_web: a task cannot run: no",
+    "Task": "t9",
+    "Culprits": ["shop_web"],
+}
 
 
 class Watching(EngineServer):
@@ -24,24 +29,30 @@ class Watching(EngineServer):
         self._rollouts = list(rollouts)
 
     def answer(self, method, path, query, body):
-        if path.endswith("/stacks/shop"):
+        if path.endswith("/stacks/shop/rollout"):
             rollout = self._rollouts.pop(0) if len(self._rollouts) > 1 else self._rollouts[0]
-            if not rollout:
-                raise Failure(404, "stack shop not found")
-            return {"Name": "shop", "Rollout": rollout}
+            return {"Rollout": rollout or None, "HasServices": False, "Services": []}
         return super().answer(method, path, query, body)
 
 
 def rollout(state: str, *, former: int = 4, **more: Any) -> dict[str, Any]:
     until = {"Until": "2026-01-01T00:00:09Z"} if state in ("under way", "going back") else {}
-    return {"Revision": 5, "Former": former, "State": state, **until, **more}
+    return {
+        "Revision": 5,
+        "Former": former,
+        "State": state,
+        "IsLeft": False,
+        "Kept": [],
+        **until,
+        **more,
+    }
 
 
 def follow(tmp_path: Path, *rollouts: dict[str, Any]) -> list[AnyEvent]:
     notified: list[AnyEvent] = []
     poller = Poller(now=lambda: 0.0, sleep=lambda _: None)
     with serving(Watching(*rollouts), tmp_path) as host, EngineClient.at(host) as client:
-        follow_rollout(client, "shop", 5, (), notified.append, poller)
+        RolloutWatch(client, "shop", 5, notified.append, poller).follow((), 60)
     return notified
 
 
@@ -79,7 +90,7 @@ def test_a_failure_is_reported_once_with_its_consequence(
         EngineClient.at(host) as client,
         pytest.raises(RolledBack),
     ):
-        follow_rollout(client, "shop", 5, (), notified.append, poller)
+        RolloutWatch(client, "shop", 5, notified.append, poller).follow((), 60)
     [failure] = [event for event in notified if isinstance(event, FailureEvent)]
     assert (failure.task, failure.node, failure.reason) == ("shop_web.1", "alpha", reason)
     [warning] = [event for event in notified if isinstance(event, WarningEvent)]
@@ -117,21 +128,18 @@ def test_other_results_are_failures(tmp_path: Path, last: dict[str, Any], said: 
 
 
 @pytest.mark.parametrize(
-    ("state", "pending", "line"),
+    ("state", "line"),
     [
-        (rollout("held"), 0, ""),
-        ({}, 0, ""),
-        (rollout("under way"), 5, "revision 5 is being rolled out, until 2026-01-01T00:00:09Z at most; when it fails all services go back to revision 4"),
-        (rollout("under way", former=0), 5, "revision 5 is being rolled out, until 2026-01-01T00:00:09Z at most; when it fails what it has created is removed"),
-        (rollout("going back", Reason="x"), 5, "revision 5 failed (x): all services go back to revision 4"),
-        (rollout("back", Reason="x"), 0, "revision 5 failed (x): all services went back to revision 4"),
-        (rollout("back", former=0, Reason="x"), 0, "revision 5 failed (x): what it had created was removed"),
-        (rollout("stuck", Reason="x"), 0, "revision 5 failed (x)"),
+        (rollout("held"), ""),
+        ({}, ""),
+        (rollout("under way"), "revision 5 is being rolled out, until 2026-01-01T00:00:09Z at most"),
+        (rollout("going back", Reason="x"), "revision 5 failed (x): all services go back to revision 4"),
+        (rollout("back", Reason="x"), "revision 5 failed: x; all services are back at revision 4"),
+        (rollout("back", former=0, Reason="x"), "revision 5 failed: x; what it had created was removed"),
+        (rollout("stuck", Reason="x"), "revision 5 failed: x"),
+        (rollout("failed", Reason="x"), ""),
+        (rollout("failed", Reason="x", Kept=["db"]), "revision 5 failed: x; db stays at revision 5, whose image has used its data; all other services go back to revision 4"),
     ],
 )  # fmt: skip
-def test_the_status_describes_a_deployment(
-    tmp_path: Path, state: dict[str, Any], pending: int, line: str
-) -> None:
-    with serving(Watching(state), tmp_path) as host, EngineClient.at(host) as client:
-        assert pending_rollout(client, "shop") == pending
-        assert describe_rollout(stack_state(client, "shop")) == line
+def test_the_status_describes_a_deployment(state: dict[str, Any], line: str) -> None:
+    assert describe_rollout({"Rollout": state}) == line
