@@ -192,7 +192,8 @@ class _Reasons:
         progress = self._progress
         if progress.is_done:
             return None
-        stuck = [task for task in progress.waiting if not task_signs.is_on_its_way(task)]
+        since = progress.window.since
+        stuck = [task for task in progress.waiting if not task_signs.is_on_its_way(task, since)]
         restorable = list(filter(task_signs.awaits_restore, progress.unplaced))
         candidates: tuple[tuple[ReasonCode, list[Task]], ...] = (
             ("lost-data", restorable),

@@ -2,6 +2,7 @@
 
 from cluster.model.tasks.task import Task
 from cluster.model.tasks.task_state import TaskState
+from cluster.model.units import Timestamp
 from stack.engine_api.task_reasons import OF_CHECK, UNPLACED
 
 
@@ -49,7 +50,8 @@ def was_replaced_as_unhealthy(task: Task) -> bool:
     return has_turned_unhealthy(task) or (task.is_proven and has_never_passed(task))
 
 
-def is_on_its_way(task: Task) -> bool:
-    """Whether the error of a task, if it has one, only says what its start waits for."""
+def is_on_its_way(task: Task, since: Timestamp) -> bool:
+    """Whether a task has no error, or only one from `since` on that says what it waits for."""
     status = task.status
-    return not status.error or status.reason in {"hook-running", "port-closed", "not-healthy-yet"}
+    is_waiting = status.reason in {"hook-running", "port-closed", "not-healthy-yet"}
+    return not status.error or (is_waiting and status.timestamp >= since)

@@ -391,7 +391,7 @@ def test_a_node_that_reports_no_ports_fails_nothing(site: Site) -> None:
 def test_other_commands_than_a_deployment_give_a_new_domain_one_short_wait(
     site: Site, image: str, timeout_s: int, waited_s: int, warnings: int
 ) -> None:
-    site.deploy(image, port=80, timeout_s=timeout_s)
+    site.deploy(image, port=80, stable_s=0, timeout_s=timeout_s)
     assert site.passed_s == pytest.approx(waited_s, abs=1)
     assert sum(SILENT in text for text in site.warnings) == warnings
     site.run_for(30)

@@ -64,6 +64,8 @@ def _reason_json(state: ClusterState, reason: Reason) -> dict[str, Any]:
     cause = redacted(reason.cause)
     text = ": ".join(filter(None, (reason.summary, cause)))
     explanation = text
+    if reason.code == "loop":  # a line of progress shows no other remedy
+        text += f": {reason.remedy}"
     next_step = ""
     task = state.task(reason.task_id)
     if reason.code in OF_A_TASK and task is not None and cause:

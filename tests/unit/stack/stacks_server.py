@@ -43,6 +43,10 @@ class StacksServer(EngineServer):
                 raise Failure(500, "update out of sequence")
             ids = [f"s{number}" for number, _ in enumerate(body.get("Services", ()))]
             return {"Services": ids, "Revision": 5, "FormerRevision": 4, "IsWatched": True, "Warnings": []}  # fmt: skip
+        if path.endswith("/stackyard/wait"):  # a deployment has created no service here
+            ids = filter(None, query.get("services", "").split(","))
+            services = [self._with_status({"ID": key, "Spec": {"Name": key}}) for key in ids]
+            return {"Began": 1, "Since": 1, "Services": services, "Verdict": {"State": "succeeded"}}
         if path.endswith("/stacks/shop/revisions"):
             return self.history
         if path.endswith("/stacks/shop/rollout"):

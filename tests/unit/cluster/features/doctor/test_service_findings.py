@@ -22,6 +22,7 @@ def found(service: Service, *tasks: Any) -> list[tuple[str, str, str, str]]:
 
 
 def failed(name: str, at: float, error: str, node: str = "n2", **options: Any) -> Any:
+    options.setdefault("reason", "exited")
     state = options.pop("state", TaskState.FAILED)
     return make_task(
         name, WEB, node=node, state=state, desired=TaskState.SHUTDOWN, at=at, made_at=at,
@@ -54,7 +55,16 @@ def test_a_running_hook_is_found_only_when_it_takes_long() -> None:
 
     def migrating(since: float) -> Any:
         state = TaskState.PREPARING
-        return make_task("t1", WEB, node="n1", state=state, at=since, made_at=since, error=text)
+        return make_task(
+            "t1",
+            WEB,
+            node="n1",
+            state=state,
+            at=since,
+            made_at=since,
+            error=text,
+            reason="hook-running",
+        )
 
     assert found(WEB, migrating(NOW - 60)) == []
     [(_, node, finding, _)] = found(WEB, migrating(NOW - 700))
@@ -63,7 +73,7 @@ def test_a_running_hook_is_found_only_when_it_takes_long() -> None:
 
 def test_a_missing_image_is_found_with_its_node() -> None:
     error = "No such image: nope:1"
-    rejected = failed("t1", NOW - 10, error, state=TaskState.REJECTED)
+    rejected = failed("t1", NOW - 10, error, state=TaskState.REJECTED, reason="no-image")
     [(severity, node, text, remedy)] = found(WEB, rejected, starting())
     assert (severity, node) == ("error", "h2")
     assert text == f"service web: 0 of 1 tasks run: {error}"
@@ -72,7 +82,7 @@ def test_a_missing_image_is_found_with_its_node() -> None:
 
 def test_the_output_of_a_health_check_does_not_choose_the_remedy() -> None:
     error = "task: non-zero exit (1): dockerexec: unhealthy container: /manifest.json is missing"
-    crashes = [failed(f"t{i}", NOW - 100 + i, error) for i in range(3)]
+    crashes = [failed(f"t{i}", NOW - 100 + i, error, reason="stopped-unhealthy") for i in range(3)]
     [(_, _, _, remedy)] = found(WEB, *crashes, running())
     assert remedy.startswith("fix what its health check reports")
 
@@ -106,14 +116,16 @@ def test_a_service_that_is_not_restarted_any_more_is_found() -> None:
 
 def test_a_task_without_a_node_has_its_reason_in_the_finding() -> None:
     error = "no suitable node (insufficient resources on 2 nodes)"
-    pending = make_task("t1", WEB, state=TaskState.PENDING, at=NOW, made_at=NOW, error=error)
+    pending = make_task(
+        "t1", WEB, state=TaskState.PENDING, at=NOW, made_at=NOW, error=error, reason="no-resources"
+    )
     [(severity, node, text, remedy)] = found(WEB, pending)
     assert (severity, node, text) == ("error", "", f"service web: 0 of 1 tasks run: {error}")
     assert remedy == "lower its deploy.resources.reservations, or add a node"
 
 
 def test_a_paused_update_is_a_warning() -> None:
-    paused = UpdateStatus(state="paused", message="update paused due to failure of task t1")
+    paused = UpdateStatus(state="paused", failed_task_id="t1")
     [(severity, _, text, remedy)] = found(replace(WEB, update_status=paused), running())
     assert severity == "warning"
     assert text.startswith("service web: the update is paused due to ")
@@ -121,7 +133,7 @@ def test_a_paused_update_is_a_warning() -> None:
 
 
 def test_a_paused_update_does_not_hide_that_the_service_is_down() -> None:
-    paused = UpdateStatus(state="paused", message="update paused due to failure of task t1")
+    paused = UpdateStatus(state="paused", failed_task_id="t1")
     [(severity, _, text, _)] = found(
         replace(WEB, update_status=paused), failed("t1", NOW - 5, "no")
     )
@@ -130,7 +142,7 @@ def test_a_paused_update_does_not_hide_that_the_service_is_down() -> None:
 
 
 def test_the_task_that_has_paused_an_update_is_named() -> None:
-    paused = UpdateStatus(state="paused", message="update paused due to failure of task t1")
+    paused = UpdateStatus(state="paused", failed_task_id="t1")
     [(_, node, text, _)] = found(replace(WEB, update_status=paused), failed("t1", NOW - 5, "no"))
     assert node == "h2"
-    assert text.endswith("failure of task web.1")
+    assert text.endswith("termination of task web.1: no")

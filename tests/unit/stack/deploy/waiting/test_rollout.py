@@ -82,7 +82,7 @@ def test_a_failure_is_reported_once_with_its_consequence(
     engine = Watching(going, going, rollout("back", **FAILED))
     engine.services["s1"] = {"ID": "s1", "Version": {"Index": 1}, "Spec": {"Name": "shop_web"}}
     engine.tasks.append(
-        {"ID": "t9", "ServiceID": "s1", "Slot": 1, "NodeID": "node1", "old": True,
+        {"ID": "t9", "ServiceID": "s1", "Slot": 1, "NodeID": "node1", "old": True, "Spec": {"ContainerSpec": {}},
          "Status": status, "DesiredState": "shutdown"}
     )  # fmt: skip
     with (
