@@ -102,6 +102,8 @@ def is_failing(state: ClusterState, service: Service, now: Timestamp) -> bool:
     """Whether a service does not run as requested, and is not just on its way."""
     progress = Progress(state, service, recent(now), needs_new_domains=True)
     has_trouble = progress.failed or progress.hopeless or progress.unplaced or progress.faulty
+    if progress.looping_domains:
+        return True
     return is_paused(service.update_status) or (bool(has_trouble) and not progress.is_filled)
 
 

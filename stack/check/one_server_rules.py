@@ -28,8 +28,8 @@ _GIVES_TRUST: Final = re.compile(r"(?i)trust|allow|real.?ip|remote.?ip|white.?li
 _COMMENT: Final = re.compile(r"(?m)^\s*(#|;|//).*$")
 _OWN_SCHEME: Final = re.compile(r"(?i)proxy_set_header\s+X-Forwarded-Proto\s+[\"']?\$scheme\b")
 _ALLOWS: Final = re.compile(r"\ballow\s+(?!127\.|::1\b)[\da-f]*[.:][\da-f.:/]+\s*;")
-_READ_SCHEME: Final = "write: proxy_set_header X-Forwarded-Proto $http_x_forwarded_proto;"
-_READ_ADDRESS: Final = f"add: set_real_ip_from {_OF_CLUSTERS}; real_ip_header X-Forwarded-For;"
+_READ_SCHEME: Final = "write proxy_set_header X-Forwarded-Proto $http_x_forwarded_proto;"
+_READ_ADDRESS: Final = f"add set_real_ip_from {_OF_CLUSTERS}; real_ip_header X-Forwarded-For;"
 
 RULES = RuleTable()
 
