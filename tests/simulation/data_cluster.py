@@ -39,7 +39,7 @@ from cluster.dispatcher import restarts
 from cluster.dispatcher.leader_term import LeaderTerm
 from cluster.dispatcher.node_status import DOWN_MESSAGE
 from cluster.dispatcher.volume_reports import ReportedVolumes
-from cluster.errors import ClusterError, NotFound, NotLeader, Unavailable
+from cluster.errors import ClusterError, NoLeader, NotFound, NotLeader, Unavailable
 from cluster.executor.fills import volume_files
 from cluster.features.backups.leader import recovery, runs
 from cluster.features.backups.leader.control import BackupControl
@@ -71,7 +71,7 @@ from stack.console.command_context import consent_of
 from stack.console.output import deploy_output
 from stack.deploy.poller import Poller
 from stack.deploy.waiting.converge import converge
-from stack.engine import own_node
+from stack.engine import connection, own_node
 from stack.engine.client import EngineClient
 from stack.engine.endpoint import Endpoint
 from stack.engine_api.losses import NO_CONSENT, Consent
@@ -180,10 +180,11 @@ class DataCluster:
 
     def _stand_ins(self) -> Iterable[tuple[object, str, object]]:
         """Return what is replaced while the cluster runs: sockets, clocks, threads, and what is slow."""
-        time = SimpleNamespace(sleep=self._poll, time_ns=self.clock.now)
+        time = SimpleNamespace(sleep=self._poll, monotonic=self.loop.time, time_ns=self.clock.now)
         return (
             (command_context, "new_client", lambda ctx: _Client(self, consent_of(ctx))),
             (own_node, "socket", SimpleNamespace(gethostname=lambda: self.hostname)),
+            (connection, "time", time),
             (deploy_output, "time", time),
             (project_paths, "time", time),
             (run_command, "time", time),
@@ -458,7 +459,7 @@ class _Manager(MemoryNode):
 
     def leading(self) -> Leader:
         if self._cluster.leader is None:
-            raise NotLeader("the cluster has no leader")
+            raise NoLeader("the cluster has no leader")
         return self._cluster.leader
 
     def part(self, kind: type) -> Any:

@@ -1,9 +1,9 @@
 """Requests that a manager forwards to the leader."""
 
+import asyncio
 from collections.abc import AsyncGenerator
 from pathlib import Path
 
-import aiohttp
 import pytest
 
 from cluster.errors import Unavailable
@@ -56,7 +56,11 @@ async def test_a_leader_that_fails_after_the_head_breaks_the_connection(tmp_path
             raise Unavailable("the leader was killed")
 
     node = Orphaned()
-    async with cluster_client(HeaderClient, node, ManualClock(), tmp_path) as client:
+    async with cluster_client(HeaderClient, node, ManualClock(), tmp_path):
         node.answer = 200, b""
-        with pytest.raises(aiohttp.ClientError):
-            await client("POST", "/services/create", {})
+        reader, writer = await asyncio.open_unix_connection(tmp_path / "stackd.sock")
+        writer.write(b"POST /services/create HTTP/1.0\r\nContent-Length: 2\r\n\r\n{}")
+        received = await reader.read()
+        writer.close()
+    head, _, body = received.partition(b"\r\n\r\n")
+    assert (b" 200 " in head, body) == (True, b"")
