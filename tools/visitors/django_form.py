@@ -48,16 +48,16 @@ def violations(servers: Servers) -> Iterator[str]:
     if done.returncode or site.page() != "slow":
         yield "a good release has failed, or has ended before the site served it"
 
+    if site.deploy("moved", port=8001).returncode or site.page() != "moved":
+        yield "a release could not move its port"
+
     done = site.deploy("undone", "--atomic", *_DEAF_TIMEOUT, start_s=_DAY_S)
-    if done.returncode != 3 or site.page() != "slow":
+    if done.returncode != 3 or site.page() != "moved":
         yield "--atomic has not rolled a deaf release back"
 
     done = site.deploy("deaf", *_DEAF_TIMEOUT, start_s=_DAY_S)
     if not done.returncode or f"{_STACK}_web" not in done.stderr:
         yield "a deaf release has not failed in the name of web"
-
-    if site.deploy("moved", port=8001).returncode or site.page() != "moved":
-        yield "a release could not move its port"
 
     done = site.deploy("looping", "--no-atomic", scheme="$scheme")
     if not done.returncode or "redirects to itself" not in done.stderr:
