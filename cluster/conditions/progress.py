@@ -15,6 +15,7 @@ from itertools import takewhile
 from typing import Final, NamedTuple
 
 from cluster.conditions import task_signs
+from cluster.locality.update_order import starts_first_by_default
 from cluster.model.ids import TaskId
 from cluster.model.services.service import RestartPolicy, Service
 from cluster.model.tasks.task import Task
@@ -23,7 +24,12 @@ from cluster.model.units import SECOND_NS, Timestamp
 from cluster.orchestrator.dependencies import unmet_dependencies
 from cluster.orchestrator.outdated_tasks import present_tasks
 from cluster.orchestrator.scheduled_services import is_scheduled
-from cluster.orchestrator.update_failures import failed_at, is_in_progress, is_paused
+from cluster.orchestrator.update_failures import (
+    failed_at,
+    is_in_progress,
+    is_paused,
+    policy_in_force,
+)
 from cluster.store.outages import is_lost
 from cluster.store.service_domains import DomainFacts, domains_of, looping_domains
 from cluster.store.state import ClusterState
@@ -382,6 +388,14 @@ class Progress:
         if address == self.name:  # a backend
             return f"{error} ({_NEEDED})"
         return f"{error} ({_GIVEN_UP})" if status.open_ports and not status.busy_ports else error
+
+    def was_second_by_default(self, task: Task) -> bool:
+        """Whether a task has started beside an older one that still runs, only by default."""
+        if task.status.container is None or policy_in_force(self.service).order:
+            return False
+        older = (one for one in self.tasks if one.meta.created_at < task.meta.created_at)
+        is_second = any(one.place == task.place and one.is_serving for one in older)
+        return is_second and starts_first_by_default(self._state, self.service)
 
     def _awaited_by(self, task: Task) -> str:
         """Name the domains for which a task has waited; an undone spec may have had other ports."""

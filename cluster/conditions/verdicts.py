@@ -54,6 +54,9 @@ _MAX_JOB_NS: Final = 3600 * SECOND_NS
 _LEFT_RUNNING: Final = (
     "its container was left running and may still be working: deploy again to wait for it"
 )
+_STOP_FIRST: Final = (
+    "if it cannot run beside its old container, write `order: stop-first` in deploy.update_config"
+)
 _INTERRUPTED: Final = "{} stops its container, which may still have been working"
 
 
@@ -377,7 +380,7 @@ def _progress_line(service: Progress) -> str:
     verb = "completed" if service.is_job else "running"
     if service.former and not service.is_filled:
         verb = "updated" if service.filled else "updated, the old version still runs"
-    details = [service.stopped, *map(service.error_of, _blamed(service)[-1:])]
+    details = [service.stopped, _error_of_last(service, _blamed(service))]
     if service.is_up:
         details = [NOT_COMPLETED]
     elif unmet := service.unmet_dependencies:
@@ -387,10 +390,16 @@ def _progress_line(service: Progress) -> str:
 
 def _blaming(service: Progress, summary: str, culprits: Sequence[Task]) -> Failure:
     """Return a failure that blames the last of some tasks, and quotes its error."""
-    error = service.error_of(culprits[-1]) if culprits else ""
-    reason = ": ".join(filter(None, (service.name, summary, error)))
+    reason = ": ".join(filter(None, (service.name, summary, _error_of_last(service, culprits))))
     task_id = culprits[-1].id if culprits else TaskId("")
     return Failure("failed", reason, reason, (service.name,), task_id)
+
+
+def _error_of_last(service: Progress, tasks: Sequence[Task]) -> str:
+    if not tasks:
+        return ""
+    error = service.error_of(tasks[-1])
+    return f"{error}; {_STOP_FIRST}" if service.was_second_by_default(tasks[-1]) else error
 
 
 def _fate_of_start(service: Progress, tasks: Sequence[Task], *, is_undone: bool) -> str:

@@ -10,6 +10,8 @@ from cluster.api.payloads.stacks import decode_deployment
 from cluster.api.versions import NEWEST
 from cluster.commands.deployments.stacks import deploy_stack
 from cluster.commands.service_effects import service_effects
+from cluster.conditions.progress import Window
+from cluster.conditions.verdicts import Wait, judge, progress_in
 from cluster.dispatcher.network_endpoints import service_endpoint
 from cluster.model.tasks.task_state import TaskState
 from cluster.store.transaction import Transaction
@@ -181,3 +183,15 @@ def test_an_order_that_an_earlier_release_filled_in_goes_without_a_restart():
     shop.web_file["deploy"]["update_config"]["order"] = "stop-first"
     shop.release("web:1")
     assert (shop.running(shop.web.id), shop.web.spec.update_config) == (before, filled_in)
+
+
+@pytest.mark.parametrize("order", ["", "start-first", "stop-first"])
+def test_a_failure_beside_the_old_task_names_the_other_order_unless_the_file_has_one(order):
+    shop = Shop(deploy={"update_config": {"order": order}} if order else {})
+    wait = Wait(Window(shop.now, is_watched=True), shop.now, timeout_ns=0)
+    shop.behaviours["web:2"] = Behaviour(start_s=1000)
+    shop.release("web:2")
+    shop.kill_container(shop.wanted(shop.web.id)[-1])
+    shop.run_for(1)
+    failure = judge(progress_in(shop.state, [shop.web], wait, shop.now), wait, shop.now)
+    assert ("`order: stop-first`" in failure.reason) == (not order), failure.reason
