@@ -63,9 +63,9 @@ def _reason_json(state: ClusterState, reason: Reason) -> dict[str, Any]:
     """Return a reason; `Text` is its line, and `Explanation` the same for people."""
     cause = redacted(reason.cause)
     text = ": ".join(filter(None, (reason.summary, cause)))
-    explanation = text
-    if reason.code == "loop":  # a line of progress shows no other remedy
+    if reason.code == "loop":  # no task has failed, so no next step is shown
         text += f": {reason.remedy}"
+    explanation = text
     next_step = ""
     task = state.task(reason.task_id)
     if reason.code in OF_A_TASK and task is not None and cause:
