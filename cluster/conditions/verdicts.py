@@ -180,7 +180,7 @@ def late_failure(
     if not failed:
         return None
     progress = Progress(state, service, wait.window)
-    if not progress.is_done and (failure := _failure(progress, wait, now)):
+    if failure := None if progress.is_done else _failure(progress, wait, now):
         return failure
     # A new service has no update that could fail, and its unhealthy tasks do not crash.
     unhealthy = [task for task in failed if task.status.failed_check is not None]

@@ -29,6 +29,6 @@ DEPLOYMENTS: Final = counter(
 )
 ROLLOUTS: Final = counter(
     "stackyard_stack_rollouts_total",
-    "Deployments with --atomic that have ended, by result.",
+    "Deployments that have ended, by result.",
     "result",
 )

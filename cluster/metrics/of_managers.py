@@ -139,7 +139,7 @@ UPDATE_STATE: Final = gauge(
 )
 ROLLOUT_STATE: Final = gauge(
     "stackyard_stack_rollout_info",
-    "Always 1; the state of a stack's last deployment with --atomic.",
+    "Always 1; the state of a stack's last deployment.",
     "stack",
     "state",
 )

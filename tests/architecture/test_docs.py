@@ -326,7 +326,7 @@ TEXTS = {
     "compose-keys": ("docs/reference/compose.md", compose_keys_block),
     "extension-schema": ("docs/design/extensions.md", extension_schema_block),
     "member-versions": ("docs/reference/api.md", member_versions_block),
-    "deploy-events": ("docs/reference/deployments.md", deploy_events_block),
+    "deploy-events": ("docs/reference/ci.md", deploy_events_block),
     "stack-standing": ("docs/reference/ci.md", stack_standing_block),
     "task-states": ("docs/design/task-model.md", task_states_block),
     "import-layers": ("docs/architecture.md", import_layers_block),

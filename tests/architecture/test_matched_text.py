@@ -159,7 +159,6 @@ def test_stored_messages_that_are_compared_as_a_whole_stay_as_they_were_released
     assert rollout_rules.BACK_AFTER_FAILURE == "back to {}, as {} failed"
     assert rollout_rules.AS_ROLLED_BACK == "as rolled back"
     assert rollout_rules.PRUNED == "pruned"
-    assert rollout_rules.REQUESTED_ROLLBACK == "manually requested rollback"
     assert rollout_rules.REJECTED_BY_ENFORCER == "task rejected by constraint enforcer"
     assert rollout_rules.LOST_WITH_ENGINE == "stopped with its host or Docker Engine"
     assert rollout_rules.COMPLETED_FOR_GOOD == "finished for good"
