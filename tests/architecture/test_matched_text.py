@@ -11,13 +11,16 @@ import functools
 import re
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, get_args
 
 import pytest
 
-from stack.engine_api import phrases, rollout_rules
+from stack.engine_api import rollout_rules
+from stack.engine_api.conditions import ReasonCode
+from stack.engine_api.task_reasons import TaskReason
 
 ROOT = Path(__file__).parents[2]
+INSTALLATION = "cluster/daemon/install/installation.py"
 DECLARATION = "This module matches text of"
 METHODS = {
     *("startswith", "endswith", "removeprefix", "removesuffix", "partition", "rpartition"),
@@ -33,6 +36,7 @@ MESSAGE = re.compile(r"""(\b(error|message|reason|warning|refusal)|"(Err|Error|M
 
 class Module(NamedTuple):
     path: str
+    code: str
     head: str
     matched: set[str]  # the words that it looks for
 
@@ -46,7 +50,7 @@ def modules() -> list[Module]:
 def module_of(path: str, code: str) -> Module:
     tree = ast.parse(code)
     head = " ".join((ast.get_docstring(tree) or "").split())
-    return Module(path, head, matched_words(tree))
+    return Module(path, code, head, matched_words(tree))
 
 
 def searches(node: ast.AST) -> Iterator[tuple[ast.expr, ast.expr | None]]:
@@ -103,7 +107,7 @@ def matched_words(tree: ast.Module) -> set[str]:
                 found.update(
                     searched_words(ast.walk(node), constants | {loop.target.id: loop.iter})
                 )
-    return found
+    return found - {*get_args(TaskReason), *get_args(ReasonCode)}  # codes, and no words
 
 
 def searched_words(nodes: Iterable[ast.AST], values: dict[str, ast.expr]) -> Iterator[str]:
@@ -124,6 +128,7 @@ def searched_words(nodes: Iterable[ast.AST], values: dict[str, ast.expr]) -> Ite
         ("text.startswith(('no room', f'{kind} with name'))", {"no room", " with name"}),
         ("SIGNS = ('no room',)\nany(sign in text for sign in SIGNS)", {"no room"}),
         ("re.search('(in use|taken)', text)", {"(in use|taken)"}),
+        ("status.reason == 'no-image' or status.reason == 'no image'", {"no image"}),
         ("'Labels' in spec or name.startswith('com.') or state == 'going back'", set()),
     ],
 )
@@ -135,22 +140,46 @@ def test_a_module_that_matches_words_says_whose_they_are() -> None:
     silent = {
         one.path: one.matched for one in modules() if one.matched and DECLARATION not in one.head
     }
-    assert not silent, f"use a class or a Phrase; for another program say '{DECLARATION} NAME.'"
+    assert not silent, (
+        f"use a class, a code or a reason; for another program say '{DECLARATION} NAME.'"
+    )
+
+
+def test_nothing_is_looked_for_in_the_error_of_a_task() -> None:
+    """That text may quote a container, which could print Docker's words as well as ours."""
+    error = r"""[\w.\[\]"]*(status\.(error|detail)\b|\["Err"\]|\.get\("Err", ""\))"""
+    search = re.compile(rf" in {error}|{error}\.(startswith|endswith|partition|find)\(")
+    assert search.search("UNHEALTHY in task.status.error")
+    assert search.search('NO_BIND_SOURCE in status.get("Err", "")')
+    lines = (line for module in modules() for line in module.code.splitlines())
+    assert not [
+        line for line in lines if ("Err" in line or "status." in line) and search.search(line)
+    ]
 
 
 @pytest.mark.parametrize(
     ("file", "copied"),
     [
         ("cluster/api/dashboard/differences.js", rollout_rules.AS_ROLLED_BACK),
-        ("stack/hosts/steps.sh", phrases.PACKAGE_STAYS),
-        ("packaging/debian/prerm", phrases.PACKAGE_STAYS),
-        ("packaging/debian/prerm", phrases.PURGE_DELETES),
-        ("packaging/ci/deploy.sh", phrases.PUSHED),
     ],
 )
 def test_scripts_look_for_the_words_that_are_written(file: str, copied: str) -> None:
     """They cannot import a constant, so each has a copy."""
     assert copied in (ROOT / file).read_text()
+
+
+@pytest.mark.parametrize(
+    ("script", "writer", "words"),
+    [
+        ("stack/hosts/steps.sh", INSTALLATION, "The package itself stays"),
+        ("packaging/debian/prerm", INSTALLATION, "The package itself stays"),
+        ("packaging/debian/prerm", INSTALLATION, "--purge deletes it"),
+        ("packaging/ci/deploy.sh", "stack/features/registry/push.py", ": pushed, "),
+    ],
+)
+def test_shell_scripts_look_for_what_commands_print(script: str, writer: str, words: str) -> None:
+    assert words in (ROOT / script).read_text()
+    assert words in (ROOT / writer).read_text()
 
 
 def test_stored_messages_that_are_compared_as_a_whole_stay_as_they_were_released() -> None:
