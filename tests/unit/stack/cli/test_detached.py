@@ -1,4 +1,4 @@
-"""Atomic deployments that managers complete after the client has gone, and `stack wait`."""
+"""Deployments that managers complete after the client has gone, and `stack wait`."""
 
 from pathlib import Path
 from typing import Any
@@ -15,7 +15,17 @@ FAILED = {"Failure": "failed", "Reason": "shop_web: no", "Task": ""}
 
 def rollout(state: str, former: int = 4, **more: Any) -> dict[str, Any]:
     until = {"Until": "2026-01-01T00:00:09Z"} if state in ("under way", "going back") else {}
-    return {"Revision": 5, "Former": former, "State": state, **until, **more}
+    return {
+        "Revision": 5,
+        "Former": former,
+        "State": state,
+        "OnFailure": "atomic",
+        "Stable": 0,
+        "IsLeft": False,
+        "Kept": [],
+        **until,
+        **more,
+    }
 
 
 LABELS = {"com.docker.stack.namespace": "shop"}
@@ -43,7 +53,7 @@ def test_a_detached_deployment_sends_its_times_and_returns(
         code = run(["-H", host, "deploy", "--atomic", "--detach", *quick])
     assert code == 0, capsys.readouterr().err
     (sent,) = server.deployments
-    assert sent["Atomic"] == {"Timeout": 60_000_000_000, "Stable": 7_000_000_000}
+    assert (sent["Atomic"]["Timeout"], sent["Atomic"]["Stable"]) == (60_000_000_000, 7_000_000_000)
 
 
 @pytest.mark.parametrize("option", ["--timeout", "--stable"])
@@ -72,7 +82,7 @@ def test_surplus_objects_are_sent_to_the_managers_to_remove(
     assert (
         pruning["Atomic"] | {"PruneServices": ["s9"], "PruneNetworks": ["n9"]} == pruning["Atomic"]
     )
-    assert "PruneServices" not in leaving["Atomic"]
+    assert leaving["Atomic"]["PruneServices"] == []
     assert not [one for one in server.requests if one.startswith("DELETE")]
 
 
@@ -142,9 +152,8 @@ def test_surplus_is_what_existed_when_the_deployment_was_sent(
     with serving(server, tmp_path) as host:
         code = run(["-H", host, "deploy", "--detach", "--prune"])
     assert code == 0, capsys.readouterr().err
-    _refused, _repeated, *pruned = server.deployments
-    assert [one["Message"] for one in pruned] == ["pruned"] * len(after)
-    assert server.requests == [f"DELETE /services/{one}" for one in after]
+    _refused, repeated = server.deployments
+    assert repeated["Watch"]["PruneServices"] == list(after)
 
 
 @pytest.mark.parametrize(

@@ -134,7 +134,8 @@ async def test_services_of_a_stack_exchange_domains_but_share_none(shop: Shop) -
     await shop(*DEPLOY, file=project(web="b.test", api="a.test"))
     await shop(*DEPLOY, "--prune", file=project(web="b.test", renamed="a.test"))
     routes = (await shop.api("GET", "/stackyard/entry"))[1]["Routes"]
-    assert [one["Service"] for one in routes] == ["shop_renamed", "shop_web"]
+    # The leader removes shop_api once the deployment has succeeded.
+    assert [one["Service"] for one in routes] == ["shop_api", "shop_renamed", "shop_web"]
 
 
 async def test_a_token_needs_a_permission_for_each_domain_and_never_gets_the_proxy(
