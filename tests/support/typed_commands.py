@@ -69,7 +69,7 @@ NOT_TYPED: Final = {
     "stack node uninstall h3 --volumes move": _SSH,
     "uv tool install --reinstall .": "`scripts/soak install` does, before its upgrade",
     "stack node promote h4": "typed with another node's name, for the page about managers",
-    "stack deploy --build --atomic": "typed for the guide's page about deploying",
+    "stack deploy --build": "typed for the guide's page about deploying",
     "stack node ls": "typed for the installation page",
     "stack node rebalance": "typed for the maintenance page",
     "stack top --by node": "typed for the monitoring page",
