@@ -8,7 +8,6 @@ from typing import Any, Final, NamedTuple
 
 from stack.engine_api.wording import name_some
 
-REBOOT_COMMAND: Final = "stack node reboot"
 _MAX_NAMED: Final = 5
 
 
@@ -84,6 +83,6 @@ def _without_node(row: Statement) -> Hashable:
 def _of_nodes(alike: Sequence[Statement]) -> Statement:
     first, *others = alike
     remedy = first.remedy
-    if first.code == "reboot.due":  # one command takes all nodes
-        remedy += "".join(other.remedy.removeprefix(REBOOT_COMMAND) for other in others)
+    if first.code == "reboot.due":  # its command ends with the node, and takes several
+        remedy = " ".join((remedy, *(other.remedy.split()[-1] for other in others)))
     return first._replace(node=name_some((one.node for one in alike), _MAX_NAMED), remedy=remedy)

@@ -70,7 +70,6 @@ from cluster.model.units import SECOND_NS, Timestamp
 from cluster.raft.quorum import majority
 from cluster.store.reached_release import member_refusal
 from cluster.store.state import ClusterState
-from stack.engine_api.repetitions import REBOOT_COMMAND
 
 TIMEOUT_S: Final = 30.0
 """Nodes take about five seconds; busy ones more."""
@@ -307,7 +306,7 @@ def _of_ready_node(
         yield finding("note", "engine.registry", node, DISTRUST, DISTRUST_REMEDY)
     if diagnosis.reboot_reason:
         text = f"needs a reboot: {diagnosis.reboot_reason}"
-        remedy = f"{REBOOT_COMMAND} {_typed_name(node, state)}"
+        remedy = f"stack node reboot {_typed_name(node, state)}"
         yield finding("note", "reboot.due", node, text, remedy)
     yield from _clock(node, response)
     yield from _internal_names(node, state)
