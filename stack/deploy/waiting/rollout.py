@@ -5,6 +5,7 @@ it is rolled back.
 """
 
 from collections.abc import Callable, Collection
+from contextlib import suppress
 from typing import Final
 
 import msgspec
@@ -29,6 +30,9 @@ from stack.errors import EngineUnreachable, NotConverged, TimedOut, Unavailable
 
 _UNREACHABLE_TIMEOUT_S: Final = 60.0
 """How long all managers may be unreachable."""
+
+_OLD_TASKS_S: Final = 15.0
+"""The usual grace period is over after this time. A release does not wait for a longer one."""
 
 
 class RolloutWatch:
@@ -55,6 +59,7 @@ class RolloutWatch:
         self._poller = poller
         self._notified: Notified = {}
         self._is_undone = False
+        self._has_old_tasks = False
         self._reached_at = poller.now()
 
     def follow(self, service_ids: Collection[str], timeout_s: float) -> None:
@@ -65,6 +70,12 @@ class RolloutWatch:
         """
         while not self.look():
             self._poller.sleep(INTERVAL_S)
+        # With start-first the old task ends last, and only then is it known whether it was killed.
+        until_s = self._poller.now() + _OLD_TASKS_S
+        with suppress(NotConverged):  # what another client does now leaves this outcome as it is
+            while self._has_old_tasks and self._poller.now() < until_s:
+                self._poller.sleep(INTERVAL_S)
+                self.look()
         self._converge(service_ids, WaitOptions(timeout_s, stable_s=0), None)
 
     def join(self, service_ids: Collection[str], waiting: WaitOptions, mark: Mark) -> None:
@@ -116,6 +127,7 @@ class RolloutWatch:
         if "Failure" in rollout and rollout["State"] != "failed":
             self._notify_undoing(rollout)
         notify_changes(shown["Services"], self._notified, self._notify)
+        self._has_old_tasks = any(service["Condition"]["Former"] for service in shown["Services"])
         phases = {service["Condition"]["Phase"] for service in shown["Services"]}
         self.is_up = not self._is_undone and phases <= {"running", "completed"}
         if rollout["State"] in (*UNDECIDED, "held"):
