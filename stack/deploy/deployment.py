@@ -331,7 +331,7 @@ class Deployment:
         with self._explaining_failures(applied):
             if shown.get("Rollout", {}).get("State") in UNDECIDED:
                 mark = mark_now(self._client, applied.service_ids)
-                self._watch(0).join(applied.service_ids, waiting, mark)
+                self._watch(0).join(shown["Rollout"], applied.service_ids, waiting, mark)
             else:
                 self._converge(applied, waiting, None)
 

@@ -342,7 +342,7 @@ def _wait_for_stack(client: EngineClient, stack: str, waiting: WaitOptions, outp
         if not (ids or rollout):
             raise StackError(f"nothing found in stack: {stack}")
         try:
-            watch.join(ids, waiting, mark_now(client, ())._replace(since=0))
+            watch.join(rollout, ids, waiting, mark_now(client, ())._replace(since=0))
         except StackError as error:
             add_way_back(error, client, stack, ())
             raise

@@ -78,9 +78,13 @@ class RolloutWatch:
                 self.look()
         self._converge(service_ids, WaitOptions(timeout_s, stable_s=0), None)
 
-    def join(self, service_ids: Collection[str], waiting: WaitOptions, mark: Mark) -> None:
-        """Follow the rollout of another command, but with the time limits of this one."""
-        rollout = self._client.stack_rollout(self._stack)["Rollout"] or {}
+    def join(
+        self, rollout: Json, service_ids: Collection[str], waiting: WaitOptions, mark: Mark
+    ) -> None:
+        """Follow the `rollout` of another command, but with the time limits of this one.
+
+        The caller has read it, so that a failure since then is not taken for an earlier one.
+        """
         began_s = self._poller.now()
         is_open = rollout.get("State") in UNDECIDED
         try:

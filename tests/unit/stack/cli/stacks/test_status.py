@@ -14,7 +14,7 @@ from tests.unit.stack.stacks_server import StacksServer
 SERVICE = {"Name": "shop_web", "Labels": {"com.docker.stack.namespace": "shop"}, "Mode": {"Replicated": {"Replicas": 0}}, "TaskTemplate": {"ContainerSpec": {"Image": "i"}}}  # fmt: skip
 REVISION = {"Number": 5, "CreatedAt": "2026-01-01T00:00:01Z", "Author": "ann@ci", "Message": ""}
 WATCHED = {"Revision": 5, "Former": 4, "State": "under way", "Author": "ann@ci", "Since": "2026-01-01T00:00:01Z", "Until": "2026-01-01T00:05:01Z"}  # fmt: skip
-GONE_BACK = {"Revision": 5, "Former": 4, "State": "back", "Author": "ann@ci", "Since": "2026-01-01T00:00:03Z", "Failure": "failed", "Reason": "shop_web: no", "Task": "t1"}  # fmt: skip
+GONE_BACK = {"Revision": 5, "Former": 4, "State": "back", "Author": "ann@ci", "Since": "2026-01-01T00:00:03Z", "Failure": "failed", "Reason": "shop_web: no", "Task": "t1", "IsLeft": False, "Kept": []}  # fmt: skip
 LEASE = {"Holder": "ann@ci", "Since": "2026-01-01T00:00:00Z", "Until": "2026-01-01T00:00:30Z"}
 
 
