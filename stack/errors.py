@@ -115,11 +115,10 @@ class ServerTooOld(StackError):
 class NotConverged(StackError):
     """The cluster has accepted the stack, but does not run it as requested."""
 
-    def __init__(self, message: str, task_id: str = "", services: tuple[str, ...] = ()) -> None:
-        """The task and the names of the services are those that are to blame, if known."""
+    def __init__(self, message: str, task_id: str = "") -> None:
+        """`task_id` is that of the task that is to blame, if one is known."""
         super().__init__(message)
         self.task_id = task_id
-        self.services = services
 
 
 class RolledBack(NotConverged):

@@ -22,7 +22,6 @@ class Applied(msgspec.Struct, frozen=True):
     warnings: tuple[str, ...]
     revision: int = 0
     is_watched: bool = False  # the managers decide whether it has succeeded
-    changed_ids: tuple[str, ...] = ()  # of services that a revision has created or updated
 
 
 def keep(
@@ -75,7 +74,6 @@ def apply(
         warnings=tuple(dict.fromkeys(answer["Warnings"])),
         revision=answer["Revision"],
         is_watched=answer.get("IsWatched", False),
-        changed_ids=tuple(answer["Services"]),
     )
 
 

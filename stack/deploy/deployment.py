@@ -328,7 +328,7 @@ class Deployment:
         if self._waiting is None:
             return
         waiting = msgspec.structs.replace(self._waiting, stable_s=0.0)
-        with self._explaining_failures(applied):
+        with self._explaining_failures():
             if shown.get("Rollout", {}).get("State") in UNDECIDED:
                 mark = mark_now(self._client, applied.service_ids)
                 self._watch(0).join(shown["Rollout"], applied.service_ids, waiting, mark)
@@ -385,7 +385,7 @@ class Deployment:
             record_paths(self._client, self._described)
             self._is_watched = applied.is_watched
             if self._waiting is not None:
-                with self._explaining_failures(applied):
+                with self._explaining_failures():
                     self._wait(applied, self._waiting)
         except StackError as error:
             self._add_all_refusals(found, error)
@@ -498,7 +498,7 @@ class Deployment:
         )
 
     @contextlib.contextmanager
-    def _explaining_failures(self, applied: Applied) -> Iterator[None]:
+    def _explaining_failures(self) -> Iterator[None]:
         """Show the task that a wait has failed for, and add the ways back to its error."""
         with noting_way_back_with_data(self._client, self._wanted.name):
             try:
@@ -506,7 +506,7 @@ class Deployment:
             except NotConverged as error:
                 for event in failure_events(self._client, error.task_id, str(error)):
                     self._notify(event)
-                add_way_back(error, self._client, self._wanted.name, applied.changed_ids)
+                add_way_back(error, self._client, self._wanted.name)
                 raise
 
     def _wait_for_routes(self, found: Comparison) -> None:

@@ -278,6 +278,8 @@ OWN_OPERATIONS: dict[str, str] = {
     "GET /stacks/{name}/revisions/{number}": _REVISIONS,
     "POST /stacks/{name}/deploy": _REVISIONS,
     "POST /stacks/{name}/try": "unit/cluster/rules/test_refusals.py::test_a_dry_run_names_what_only_the_managers_know",
+    "GET /stacks/{name}/rollout": "e2e/stacks/test_dependencies.py::",
+    "GET /stackyard/wait": "e2e/stacks/test_dependencies.py::",
     "POST /stacks/{name}/rollback": _REVISIONS,
     "POST /stacks/{name}/remove": "unit/cluster/api/test_stack_removal.py::test_a_stack_goes_with_one_request_and_its_networks_with_another",
     "POST /stacks/{name}/lease": _LEASES,

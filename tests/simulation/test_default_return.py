@@ -7,12 +7,14 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.api.convert.stacks import rollout_json
+from cluster.commands.deployments.rollbacks import roll_back_stack
 from cluster.commands.deployments.rollouts import watch_update
 from cluster.commands.deployments.stacks import Deployment, WantedService, Watch, deploy_stack
+from cluster.commands.deployments.way_back import WayBack, way_back
 from cluster.commands.services import update_service
 from cluster.conditions.condition import condition_of
 from cluster.model.nodes.node import ManagerStatus
-from cluster.model.services.container import Mount
+from cluster.model.services.container import Mount, VolumeOptions
 from cluster.model.services.service import (
     ReplicatedJobMode,
     RestartPolicy,
@@ -24,6 +26,7 @@ from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS
 from cluster.store.transaction import Transaction
 from stack.deploy.waiting.deployment_status import describe_end
+from stack.engine_api.backup_policy import BackupPolicy
 from stack.engine_api.extensions import Dependency, Extensions, HttpRoute, label_text
 from stack.engine_api.well_known import EXTENSION_LABEL
 from tests.simulation.simulated_stack import BEHAVIOURS, LABELS, node
@@ -370,3 +373,67 @@ def test_only_an_atomic_deployment_is_watched_beside_a_manager_of_0_7(shop: Shop
     assert shop.rollout is None, "that manager would roll it back as an atomic one"
     shop.send(service("web", "web:3"), on_failure="atomic")
     assert shop.rollout.is_pending
+
+
+# -- the rollback that a failure advises -----------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("images", "revision"),
+    [
+        (["starting"], 1),
+        (["web:2", "crashing"], 2),
+        (["crashing", "crashing:2"], 1),
+        (["web:2"], 0),
+    ],
+)
+def test_the_way_back_passes_over_failed_revisions(
+    shop: Shop, images: list[str], revision: int
+) -> None:
+    for image in images:
+        shop.deploy(service("web", image), on_failure="stay")
+    assert way_back(shop.state, "shop") == WayBack(revision)
+
+
+@pytest.mark.parametrize("is_automatic", [True, False])
+def test_it_passes_over_a_revision_that_fails_when_it_returns(
+    shop: Shop, *, is_automatic: bool
+) -> None:
+    shop.deploy(service("web", "web:2"))
+    shop.behaviours = {**IMAGES, "web:2": Behaviour(is_missing=True)}
+    shop.deploy(service("web", "crashing"), on_failure="return" if is_automatic else "stay")
+    if not is_automatic:
+        shop.change(lambda tx: roll_back_stack(tx, "shop", 2, shop.new_id, author="", lease=""))
+        shop.run_for(20)
+    assert way_back(shop.state, "shop") == WayBack(1)
+
+
+def test_it_is_the_newest_revision_after_an_update_by_hand(shop: Shop) -> None:
+    shop.deploy(service("web", "web:2"))
+    shop.change_image(shop.state.service_by_name("web").id, "crashing")
+    shop.run_for(20)
+    assert way_back(shop.state, "shop") == WayBack(2)
+
+
+def test_it_takes_no_database_back_that_has_stayed_for_its_data(with_db: Shop) -> None:
+    with_db.deploy(service("db", "late", volume="data"), service("web", "starting"))
+    assert way_back(with_db.state, "shop") == WayBack()
+
+
+@pytest.mark.parametrize(
+    ("command", "way"), [(("cat",), WayBack(services=("web",))), ((), WayBack(2))]
+)
+def test_it_takes_no_database_back_that_may_have_read_a_dump(
+    shop: Shop, command: tuple[str, ...], way: WayBack
+) -> None:
+    def database(image: str) -> ServiceSpec:
+        spec = service("db", image, volume="data")
+        policy = BackupPolicy(backups=1, dump=command, restore=command)
+        [mount] = spec.task_template.container.mounts
+        mounts = (replace(mount, volume_options=VolumeOptions(labels=policy.labels())),)
+        container = replace(spec.task_template.container, mounts=mounts)
+        return replace(spec, task_template=replace(spec.task_template, container_spec=container))
+
+    shop.deploy(database("db:15"))
+    shop.deploy(database("db:17"), service("web", "crashing"), on_failure="stay")
+    assert way_back(shop.state, "shop") == way

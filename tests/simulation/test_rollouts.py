@@ -9,7 +9,6 @@ from cluster.errors import InvalidArgument
 from cluster.model.ids import ServiceId
 from cluster.model.networks.network import NetworkSpec
 from cluster.model.services.secrets_configs import SecretSpec
-from stack.deploy.waiting.way_back import _before_failures
 from tests.simulation.simulated_stack import LABELS, Stack
 from tools.support.builders import make_network, make_service
 from tools.support.random_cases import seeds, variants_after
@@ -229,12 +228,3 @@ def test_a_revision_is_not_blamed_for_lost_nodes(image: str, note: str) -> None:
     stack.model.run_for(1)
     stack.deploy({"shop_a": "good:2"})
     assert stack.numbers_and_notes()[-1] == (2, note)
-
-
-def test_the_way_back_passes_over_a_failed_atomic_deployment() -> None:
-    stack = Stack()
-    for image in ("good:1", "good:2", "crashing"):
-        stack.deploy({"shop_a": image})
-        stack.wait(random.Random(0))
-    history = [{"Number": number, "Message": note} for number, note in stack.numbers_and_notes()]
-    assert _before_failures(history[::-1]) == 1

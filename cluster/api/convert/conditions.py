@@ -54,7 +54,6 @@ def verdict_json(verdict: Verdict) -> dict[str, Any]:
                 "State": "rolled back" if verdict.is_rolled_back else "failed",
                 "Failure": verdict.kind,
                 "Reason": verdict.reason,
-                "Culprits": list(verdict.services),
                 "Task": verdict.task_id,
             }
 

@@ -239,7 +239,6 @@ def rollout_json(rollout: Rollout) -> dict[str, Any]:
             "Failure": rollout.failure,
             "Reason": rollout.reason,
             "Task": rollout.task_id,
-            "Culprits": list(rollout.culprits),
             "Kept": list(rollout.kept),
             "IsLeft": rollout.is_left,
         }

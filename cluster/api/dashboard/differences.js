@@ -53,25 +53,6 @@ export function revisionChanges(before, after, networks) {
   return found;
 }
 
-// The newest revision that is not known to fail, when the update of a service has failed; or 0. It is
-// the one that `stack.deploy.waiting.way_back` names. `history` has the newest first, and `newest` is compared
-// with the present.
-export function revisionToReturnTo(name, history, newest) {
-  const templateIn = (specs) => JSON.stringify(specs.find((spec) => spec.Name === name)?.TaskTemplate);
-  const isHidden = newest.ChangedVariables[name] || newest.ChangedHidden?.[name];
-  const cameLater = templateIn(newest.Specs) !== templateIn(newest.PresentSpecs) || isHidden;
-  if (cameLater) return newest.Number;
-  const failed = new Set([newest.Number]);
-  for (const revision of history) {
-    const { Number: number } = revision;
-    if (!failed.has(number)) return number;
-    const { failure, restored = number } = readNote(revision);
-    failed.add(failure);
-    for (const { Number: given } of history) if (given >= restored) failed.add(given);
-  }
-  return 0;
-}
-
 // Map by number of the revisions that later ones call "failed", or that were "rolled back" by hand.
 export function revisionOutcomes(history) {
   const outcomes = new Map();

@@ -40,6 +40,7 @@ from cluster.commands.deployments.rollbacks import (
 from cluster.commands.deployments.stack_removal import Removal, remove_from_stack
 from cluster.commands.deployments.stack_trial import Outcome, Refusal, try_deployment
 from cluster.commands.deployments.stacks import Deployed, Deployment, Watch, deploy_stack
+from cluster.commands.deployments.way_back import way_back
 from cluster.commands.images.image_scope import pinned
 from cluster.commands.lookup import find_each, find_network, find_service
 from cluster.commands.node_needs import Lack, NodeNeeds, paths_to_find, record_paths
@@ -116,6 +117,9 @@ async def inspect_stack(api: RequestContext, request: ApiRequest) -> web.StreamR
     if not services and state.stack_by_name(name) is None:
         raise NotFound(f"stack {name} not found")
     shown = stacks.stack_json(state, name, services, api.clock.now())
+    way = way_back(state, name)
+    if any(way):
+        shown["WayBack"] = {"Revision": way.revision, "Services": way.services}
     return json_response(shown | stacks.inputs_json(state, name))
 
 

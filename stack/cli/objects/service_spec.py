@@ -367,7 +367,7 @@ def _apply(
         if new_spec is not None and _can_roll_back(client, found, error):
             error.add_note(service_rollback(found["Spec"]["Name"]))
         elif stack:
-            add_way_back(error, client, stack, [found["ID"]])
+            add_way_back(error, client, stack)
         raise
     if is_scheduled(found):
         _pull_new_job_image(client, found, waiting)

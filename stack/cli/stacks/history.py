@@ -41,6 +41,7 @@ from stack.deploy.waiting.converge import converge, mark_now
 from stack.deploy.waiting.deployment_status import stack_state
 from stack.deploy.waiting.proxy_delivery import specs_of, wait_for_routes
 from stack.deploy.waiting.rollout import RolloutWatch
+from stack.deploy.waiting.task_status import update_state
 from stack.deploy.waiting.way_back import add_way_back
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
@@ -262,7 +263,7 @@ def rollback(
             try:
                 converge(client, done.service_ids, waiting, output.show, lease.poller, mark=mark)
             except StackError as error:
-                add_way_back(error, client, stack, ())
+                add_way_back(error, client, stack)
                 raise
             specs = specs_of([*earlier_services, *client.services(label)])
             wait_for_routes(client, specs, waiting.timeout_s, lease.poller, output.show)
@@ -312,7 +313,7 @@ def wait(
     """Wait until all services of a stack are running, like stack deploy.
 
     Failures from before the command was started count as well, and so does a rollback that has
-    undone the last deployment. Exit codes are the same as for stack deploy. STACK defaults to the
+    undone a deployment with --detach or --atomic. Exit codes are the same as for stack deploy. STACK defaults to the
     compose project in this directory.
 
     Given services of the project, it waits as Compose does: until their containers have stopped,
@@ -335,8 +336,10 @@ def _wait_for_stack(client: EngineClient, stack: str, waiting: WaitOptions, outp
         state = stack_state(client, stack)
         rollout = state.get("Rollout", {})
         watch = RolloutWatch(client, stack, 0, output.show, output.poller())
-        is_atomic = rollout.get("OnFailure") == "atomic"
-        if rollout.get("State") in ("back", "stuck") and (is_atomic or not state.get("HasDrifted")):
+        is_news = state.get("HasUnreportedRollback") and not state.get("HasDrifted")
+        if rollout.get("State") in ("back", "stuck") and (
+            is_news or rollout["OnFailure"] == "atomic"
+        ):
             watch.look()  # raises its failure
         ids = [service["ID"] for service in client.services({"label": stack_label(stack)})]
         if not (ids or rollout):
@@ -344,8 +347,12 @@ def _wait_for_stack(client: EngineClient, stack: str, waiting: WaitOptions, outp
         try:
             watch.join(rollout, ids, waiting, mark_now(client, ())._replace(since=0))
         except StackError as error:
-            add_way_back(error, client, stack, ())
+            add_way_back(error, client, stack)
             raise
-        specs = specs_of(client.services({"label": stack_label(stack)}))
-        wait_for_routes(client, specs, waiting.timeout_s, output.poller(), output.show)
+        services = client.services({"label": stack_label(stack)})
+        for name in (
+            s["Spec"]["Name"] for s in services if update_state(s) == "rollback_completed"
+        ):
+            output.show(WarningEvent(message=f"{name}: its last update was rolled back"))
+        wait_for_routes(client, specs_of(services), waiting.timeout_s, output.poller(), output.show)
     output.end()

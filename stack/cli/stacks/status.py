@@ -65,7 +65,7 @@ def status(client: EngineClient, stack: str, *, listing: Listing) -> None:
     print_warnings(text for service in services for text in service["Condition"]["Warnings"])
     if listing.form == "table":
         is_abandoned = any(row["phase"] == "stopped" for row in found) and not state.get("Lease")
-        advice = way_back(client, stack) if is_abandoned else []
+        advice = way_back(state) if is_abandoned else []
         domains = "\n".join(_domains(client, {row["name"] for row in found}))
         owners = "\n".join(map(str, paths))
         holder = deployment_status.describe_holder(state)

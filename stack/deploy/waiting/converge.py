@@ -98,7 +98,7 @@ def nanoseconds(seconds: float) -> int:
 def error_of(failure: Json, message: str, *, is_undone: bool) -> NotConverged:
     """Return the error for a verdict or rollout that has failed."""
     kind = RolledBack if is_undone else _ERRORS.get(failure["Failure"], NotConverged)
-    return kind(message, failure["Task"], tuple(failure["Culprits"]))
+    return kind(message, failure["Task"])
 
 
 def notify_changes(services: Iterable[Service], notified: Notified, notify: Notify) -> None:

@@ -106,7 +106,7 @@ def test_a_service_that_was_rolled_back_and_runs_is_running(cluster: Cluster) ->
     assert "`stack" not in cluster.deploy("shop", {"web": running("exit 3", **back)}, code=3).stderr
     assert phases(cluster) == {"shop_web": ("running", "its last update was rolled back")}
     assert health(cluster) == "ok"
-    assert "was rolled back" in cluster.stack("wait", "--stable", "0", "shop", code=3).stderr
+    assert "was rolled back" in cluster.stack("wait", "--stable", "0", "shop").stderr
     cluster.stack("rollback", "--stable", "0", "shop")
     assert cluster.rows("history", "shop")[0]["Number"] == 3, "it has not gone to the failure"
 
@@ -114,4 +114,4 @@ def test_a_service_that_was_rolled_back_and_runs_is_running(cluster: Cluster) ->
     for _ in ("while it fails", "and afterwards, as no deployment has reported it"):
         cluster.stack("wait", "shop", code=3)
     cluster.deploy("shop", {"web": running("sleep 1000", **back)})  # the change is reverted
-    assert "was rolled back" in cluster.stack("wait", "--stable", "0", "shop").stdout
+    assert "was rolled back" in cluster.stack("wait", "--stable", "0", "shop").stderr

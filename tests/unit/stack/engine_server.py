@@ -452,7 +452,7 @@ class EngineServer:
             if task["ServiceID"] in ids and not is_well:
                 name = self.services[task["ServiceID"]]["Spec"]["Name"]
                 verdict = {"State": "failed", "Failure": "failed" if "Err" in status else "timed out",
-                           "Reason": f"{name}: {status.get('Err', 'not running')}", "Culprits": [name], "Task": task["ID"]}  # fmt: skip
+                           "Reason": f"{name}: {status.get('Err', 'not running')}", "Task": task["ID"]}  # fmt: skip
         return {"Began": 1, "Since": 1, "Services": services, "Verdict": verdict}
 
     def _fits(self, task: Json, filters: dict[str, list[str]]) -> bool:

@@ -51,7 +51,7 @@ class StacksServer(EngineServer):
             return self.history
         if path.endswith("/stacks/shop/rollout"):
             rollout = self.rollouts.pop(0) if len(self.rollouts) > 1 else self.rollouts[0]
-            usual = {"IsLeft": False, "Kept": [], "Culprits": [], "Task": ""}
+            usual = {"IsLeft": False, "Kept": [], "Task": ""}
             return {"Rollout": usual | rollout if rollout else None, "HasServices": True, "Services": []}  # fmt: skip
         if path.endswith("/stacks/shop") and "try" not in query:
             rollout = self.rollouts.pop(0) if len(self.rollouts) > 1 else self.rollouts[0]

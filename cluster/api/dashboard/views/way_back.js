@@ -2,32 +2,23 @@
 
 import { rollBackService, rollBackStack } from "../actions.js";
 import { canWrite, html } from "../components.js";
-import { revisionToReturnTo } from "../differences.js";
 import { usePolled } from "../polled.js";
-import { useLive } from "../store.js";
 
 export function WayBack({ service }) {
   if (!["paused", "rollback_paused"].includes(service.rollout?.state)) return null;
-  return html`<${Choice} service=${service} />`;
+  if (service.stack) return html`<${OfStack} key=${service.updatedAt} service=${service} />`;
+  return service.canRollBack && service.rollout.state === "paused" ? html`<${Alone} service=${service} />` : null;
 }
 
 // A deployment may have replaced secrets and other services too, which only its stack's revision has.
-function Choice({ service }) {
-  const { stacks } = useLive("stacks");
-  const stack = stacks?.byId.get(service.stack);
-  if (stack?.Revision) return html`<${OfStack} key=${`${stack.Revision} ${service.updatedAt}`} service=${service} stack=${stack} />`;
-  if (!stacks || !service.canRollBack || service.rollout.state !== "paused") return null;
-  return html`<${Way} title="Roll back the service" command=${`stack service rollback ${service.name}`} go=${() => rollBackService(service)} />`;
+function OfStack({ service }) {
+  const way = usePolled(`/stacks/${encodeURIComponent(service.stack)}`, {}, { everyS: 0 }).data?.WayBack;
+  const number = way?.Revision;
+  if (!number) return way?.Services.includes(service.name) ? html`<${Alone} service=${service} />` : null;
+  return html`<${Way} title=${`Roll back to revision ${number}`} command=${`stack rollback ${service.stack} ${number}`} go=${() => rollBackStack(service.stack, { Number: number })} />`;
 }
 
-function OfStack({ service, stack: { Name: name, Revision: present } }) {
-  const path = `/stacks/${encodeURIComponent(name)}/revisions`;
-  const history = usePolled(path, {}, { everyS: 0 }).data;
-  const newest = usePolled(`${path}/${present}`, { present: true }, { everyS: 0 }).data;
-  const number = history && newest?.PresentSpecs && revisionToReturnTo(service.name, history, newest);
-  if (!number) return null;
-  return html`<${Way} title=${`Roll back to revision ${number}`} command=${`stack rollback ${name} ${number}`} go=${() => rollBackStack(name, { Number: number })} />`;
-}
+const Alone = ({ service }) => html`<${Way} title="Roll back the service" command=${`stack service rollback ${service.name}`} go=${() => rollBackService(service)} />`;
 
 const Way = ({ title, command, go }) => html`<p class="way-back actions">
   ${canWrite() && html`<button type="button" onClick=${go}>${title}</button> <span class="muted">or</span>`}

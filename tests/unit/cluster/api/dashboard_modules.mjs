@@ -10,7 +10,7 @@ Map.groupBy ??= (items, keyOf) => {
 };
 const load = (name) => import(`${process.env.PAGE}/${name}.js`);
 const { serverTime, setClock } = await load("clock");
-const { differencesOf, revisionChanges, revisionOutcomes, revisionToReturnTo } = await load("differences");
+const { differencesOf, revisionChanges, revisionOutcomes } = await load("differences");
 const { KEPT, partsOf, readLog, withLines } = await load("log_lines");
 const { linkOf } = await load("links");
 const { needsAttention, reasonOf } = await load("attention");
@@ -66,23 +66,6 @@ test("a revision that changes only a hidden password names the setting", () => {
   const ChangedHidden = { shop_web: [["TaskTemplate", "ContainerSpec", "Args"]] };
   const [{ changes }] = revisionChanges({ Specs }, { Specs, ChangedHidden });
   assert.deepEqual(changes, [{ what: "Command", note: "a hidden value changed" }]);
-});
-
-test("the way back passes over revisions that have failed", () => {
-  const note = (name, number) => process.env[name].replace("{}", number);
-  const to = (notes, present = spec(), changed = {}) => {
-    const history = notes.map((Message, at) => ({ Number: at + 1, Message })).reverse();
-    const newest = { Number: notes.length, Specs: [spec()], PresentSpecs: [present], ChangedVariables: changed };
-    return revisionToReturnTo("shop_web", history, newest);
-  };
-  assert.equal(to([""]), 0);
-  assert.equal(to(["", "", ""]), 2);
-  assert.equal(to(["", "", note("AFTER_FAILURE", 2)]), 1);
-  assert.equal(to(["", "", "", note("ROLLBACK_TO", 2)]), 1);
-  assert.equal(to(["", "", "", "back to 2, as 3 failed"]), 1);
-  assert.equal(to(["", ""], spec({}, 5)), 1, "scaling is no update");
-  assert.equal(to(["", ""], spec({ Image: "web:2" })), 2, "the update came after the deployment");
-  assert.equal(to(["", ""], spec(), { shop_web: ["MODE"] }), 2);
 });
 
 test("a secret with another content differs although its name is the same", () => {

@@ -7,8 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from stack.engine_api.rollout_rules import AFTER_FAILURE, ROLLBACK_TO
-
 PAGE = Path(__file__).parents[4] / "cluster/api/dashboard"
 LIMIT_S = 60
 
@@ -17,10 +15,9 @@ LIMIT_S = 60
 def test_pure_modules(tmp_path: Path) -> None:
     shutil.copytree(PAGE, tmp_path / "page")
     (tmp_path / "package.json").write_text('{"type": "module"}')  # as browsers read them
-    notes = {"AFTER_FAILURE": AFTER_FAILURE, "ROLLBACK_TO": ROLLBACK_TO}
     done = subprocess.run(
         ["node", "--test", str(Path(__file__).with_name("dashboard_modules.mjs"))],
-        env={**os.environ, "PAGE": str(tmp_path / "page"), **notes},
+        env={**os.environ, "PAGE": str(tmp_path / "page")},
         capture_output=True,
         text=True,
         timeout=LIMIT_S,

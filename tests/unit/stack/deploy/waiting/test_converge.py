@@ -57,11 +57,11 @@ def test_a_wait_shows_each_change_once_and_repeats_the_managers_times() -> None:
     ],
 )
 def test_each_failure_has_its_error(state: str, failure: str, kind: type[NotConverged]) -> None:
-    managers = Managers(answer(state, Failure=failure, Reason="why", Task="t1", Culprits=["web"]))
+    managers = Managers(answer(state, Failure=failure, Reason="why", Task="t1"))
     with pytest.raises(NotConverged, match=r"^why$") as raised:
         managers.wait()
     error = raised.value
-    assert (type(error), error.task_id, error.services) == (kind, "t1", ("web",))
+    assert (type(error), error.task_id) == (kind, "t1")
 
 
 def test_a_service_removed_during_the_wait_is_a_failure() -> None:

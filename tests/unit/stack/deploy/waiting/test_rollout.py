@@ -17,7 +17,6 @@ FAILED = {
     "Failure": "failed",
     "Reason": "shop_web: a task cannot run: no",
     "Task": "t9",
-    "Culprits": ["shop_web"],
 }
 
 
