@@ -438,6 +438,17 @@ class EngineServer:
         done = sum(task["Status"]["State"] in ("running", "complete") for task in tasks)
         condition = {"Phase": "running" if done == len(tasks) else "starting", "Running": done, "Wanted": len(tasks),
                      "Former": 0, "IsJob": False, "WaitsFor": "", "Wait": 0, "Warnings": []}  # fmt: skip
+        for status in (task["Status"] for task in tasks if "Err" in task["Status"]):
+            condition["Phase"] = (
+                "failed" if status["State"] in ("failed", "rejected") else "waiting"
+            )
+            texts = {
+                "Text": status["Err"],
+                "Explanation": status["Err"],
+                "NextStep": "",
+                "Remedy": "",
+            }
+            condition["Reason"] = {"Code": "waiting", **texts}
         counts = {"RunningTasks": running, "DesiredTasks": len(tasks)}
         return {"Condition": condition, **service, "ServiceStatus": counts}
 
@@ -445,13 +456,15 @@ class EngineServer:
         """Fail for a task with an error, and time out at once for any other that does not run."""
         ids = query.get("services", "").split(",")
         services = [self._with_status(self.services[key]) for key in ids if key in self.services]
+        services.sort(key=lambda service: service["Spec"]["Name"])
         verdict: Json = {"State": "succeeded"}
         for task in self.tasks:
             status = task["Status"]
             is_well = task.get("old") or status["State"] in ("running", "complete")
             if task["ServiceID"] in ids and not is_well:
                 name = self.services[task["ServiceID"]]["Spec"]["Name"]
-                verdict = {"State": "failed", "Failure": "failed" if "Err" in status else "timed out",
+                failure = "unschedulable" if status["State"] == "pending" else "failed"
+                verdict = {"State": "failed", "Failure": failure if "Err" in status else "timed out",
                            "Reason": f"{name}: {status.get('Err', 'not running')}", "Task": task["ID"]}  # fmt: skip
         return {"Began": 1, "Since": 1, "Services": services, "Verdict": verdict}
 

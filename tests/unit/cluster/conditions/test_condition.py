@@ -96,3 +96,8 @@ def test_a_slot_that_ends_well_twice_is_told_how_to_be_a_job(rows, is_loop) -> N
 )
 def test_a_service_is_given_up_if_no_task_is_tried_again_soon(objects, is_given_up) -> None:
     assert condition(objects).is_given_up == is_given_up
+
+
+def test_a_renamed_service_is_said_to_lack_the_port_of_its_predecessor() -> None:
+    reason = condition(service(RUNNING, ingress_ports=[8080])).reason
+    assert reason.summary.startswith("gets port 8080 when --prune")

@@ -10,7 +10,6 @@ import pytest
 
 from stack.console.output.deploy_output import LiveView
 from stack.deploy.events import EndEvent, ObjectEvent, ServiceEvent
-from stack.engine.client import EngineClient
 from tests.unit.stack.cli.command_line import DEPLOY, FILE, Cli
 
 
@@ -77,11 +76,13 @@ def test_an_invalid_file_changes_nothing(cli: Cli) -> None:
 
 
 def test_a_rejected_task_has_exit_code_1_and_the_reason(cli: Cli) -> None:
-    cli.engine.outcome = lambda _: {"State": "rejected", "Err": "No such image: i:latest"}
+    advice = "Check the image's name, and deploy with --with-registry-auth."
+    status = {"State": "rejected", "Err": "No such image: i:latest", "NextStep": advice}
+    cli.engine.outcome = lambda _: status
     cli(*DEPLOY, code=1)
     detail = "  task shop_db.1 on alpha: No such image: i:latest\n"
-    detail += "  Check the image's name, and deploy with --with-registry-auth.\n"
-    reason = "error: shop_db: a task cannot run: No such image: i:latest\n"
+    detail += f"  {advice}\n"
+    reason = "error: shop_db: No such image: i:latest\n"
     assert cli.err == detail + reason + "left as deployed; `stack rm shop` removes it\n"
     cli(*DEPLOY, code=1)  # tried again; the stack was there before
     assert "left as deployed" not in cli.err
@@ -151,35 +152,12 @@ def test_status_and_wait_show_the_state_of_a_stack(cli: Cli) -> None:
     cli("wait", "--timeout", "0", "shop", code=4)
 
 
-def test_status_says_that_a_renamed_service_has_not_got_its_port(cli: Cli) -> None:
+def test_status_says_that_the_old_version_still_runs(cli: Cli) -> None:
     cli(*DEPLOY)
+    assert "old version" not in cli("status", "shop")
     service = next(iter(cli.engine.services.values()))
-    ports = [{"PublishedPort": 8080, "TargetPort": 80}]
-    service["Spec"]["EndpointSpec"], service["Endpoint"] = {"Ports": ports}, {}
-    assert "gets port 8080 when --prune" in cli("status", "shop")
-    service["Endpoint"] = {"Ports": ports}
-    assert "gets port" not in cli("status", "shop")
-
-
-def test_status_says_that_the_old_version_still_runs(
-    cli: Cli, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    cli(*DEPLOY)
-    assert "old version" not in cli("status", "shop")
-    tasks = EngineClient.tasks
-
-    def outdated(client: EngineClient, filters: dict[str, str]) -> object:
-        return [] if "_up-to-date" in filters else tasks(client, filters)
-
-    monkeypatch.setattr(EngineClient, "tasks", outdated)
-    assert cli("status", "shop").count("the old version still runs") == 2
-    nodes = EngineClient.nodes
-
-    def dead(client: EngineClient) -> object:
-        return [{**node, "Status": {"State": "down"}} for node in nodes(client)]
-
-    monkeypatch.setattr(EngineClient, "nodes", dead)
-    assert "old version" not in cli("status", "shop")
+    service["Condition"] = {"Phase": "updating", "Running": 0, "Wanted": 2, "Former": 2, "IsJob": False, "WaitsFor": "", "Wait": 0, "Warnings": []}  # fmt: skip
+    assert cli("status", "shop").count("the old version still runs") == 1
 
 
 def test_a_docker_swarm_is_refused_with_the_alternatives(cli: Cli) -> None:

@@ -93,6 +93,6 @@ async def test_a_rollback_to_the_users_own_stop_says_how_to_start_the_service(
     await up(shop, "db:2", "-V")
     assert "`stack start shop_db`" in await shop.stack(*ROLLBACK)
     assert spec(shop).is_stopped
-    monkeypatch.setattr(lifecycle, "converge", lambda *_: None)  # no node runs the task
+    monkeypatch.setattr(lifecycle, "converge", lambda *_, **__: None)  # no node runs the task
     await shop.stack("start", "shop_db")
     assert spec(shop) == before
