@@ -19,6 +19,7 @@ from stack.translate.stack_spec import StackSpec, stack_spec
 from tests.compat.memory_node import MemoryNode
 from tests.support.manual_clock import ManualClock
 from tests.unit.cluster.api.api_client import HeaderClient, cluster_client
+from tests.unit.cluster.api.watched_commands import run_watched
 
 DEPLOY = ("deploy", "--detach", "--resolve-image", "never")
 DRY_RUN = (*DEPLOY, "--dry-run")
@@ -40,7 +41,10 @@ class Shop:
         """Run a command that must end with `code`; return its standard error."""
         if file:
             Path("compose.yaml").write_text(file)
-        found = await asyncio.to_thread(run, [*self.host, *arguments])
+        if {"up", "deploy"} & set(arguments) and "--detach" not in arguments:
+            found = await run_watched(self.node, [*self.host, *arguments])
+        else:
+            found = await asyncio.to_thread(run, [*self.host, *arguments])
         self.out, err = self._capsys.readouterr()
         assert found == code, err + self.out[:2000]
         return str(err)

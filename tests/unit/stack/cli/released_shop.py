@@ -1,30 +1,25 @@
 """A stack whose releases succeed or fail as a test says."""
 
-import asyncio
 import json
 from collections.abc import AsyncIterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
-from cluster.commands.deployments.rollouts import Rollouts
 from cluster.features.doctor.findings.rollbacks import rollback_findings
-from cluster.model.ids import NewId
 from cluster.model.units import SECOND_NS
-from cluster.store.transaction import Transaction
-from stack.cli.main import run
 from tests.compat.memory_node import MemoryNode
 from tests.support.manual_clock import START, ManualClock
 from tests.unit.cluster.api.api_client import HeaderClient, cluster_client
+from tests.unit.cluster.api.watched_commands import run_watched
 from tests.unit.stack.engine_server import EngineServer, serving
-from tools.support.builders import counting_ids, make_task
+from tools.support.builders import make_task
 
 NOW_S = START / SECOND_NS
 DEPLOY = ("deploy", "--resolve-image", "never", "--stable", "0")
-TICK_S = 0.05
 
 
 @dataclass
@@ -33,16 +28,9 @@ class Shop:
     api: HeaderClient
     host: str
     capsys: pytest.CaptureFixture[str]
-    new_id: NewId = field(default_factory=counting_ids)
 
     async def stack(self, *words: str, code: int = 0) -> str:
-        """Run a command; meanwhile time passes, and the leader watches the deployments."""
-        command = asyncio.ensure_future(asyncio.to_thread(run, ["-H", self.host, *words]))
-        while not command.done():
-            await self.node.store().update(self._watch_deployments)
-            await asyncio.wait([command], timeout=TICK_S)
-            self.node.memory.clock.advance(TICK_S)
-        found = command.result()
+        found = await run_watched(self.node, ["-H", self.host, *words])
         out, err = self.capsys.readouterr()
         assert found == code, err + out
         return out + err
@@ -62,11 +50,6 @@ class Shop:
 
     def findings(self) -> list[str]:
         return [one.text for one in rollback_findings(self.node.memory.view())]
-
-    def _watch_deployments(self, tx: Transaction) -> None:
-        rollouts = Rollouts()
-        for name in rollouts.all_keys(tx.state):
-            tx.carry_out(rollouts.reconcile(tx.state, name, tx.now, self.new_id))
 
 
 @pytest.fixture

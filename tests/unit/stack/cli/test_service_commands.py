@@ -172,7 +172,7 @@ def test_a_service_is_rolled_back(cli: Cli) -> None:
 def test_a_task_that_cannot_run_is_reported(cli: Cli) -> None:
     cli.engine.outcome = lambda _: {"State": "rejected", "Err": "No such image: a"}
     cli("service", "create", "--name", "web", "a", code=1)
-    assert "web: a task cannot run: No such image: a" in cli.err
+    assert "web: No such image: a" in cli.err
 
 
 def test_networks_are_created_listed_and_removed(cli: Cli) -> None:
