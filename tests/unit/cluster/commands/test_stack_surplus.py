@@ -50,8 +50,8 @@ def test_surplus_objects_are_named_by_id_or_name_even_repeatedly(cluster: Cluste
 def test_an_unknown_surplus_object_is_rejected_with_its_place(cluster: Cluster, text: str) -> None:
     for place, kind, more in (
         ("Remove", "service", {"giving_way": (A, text)}),
-        ("Atomic.PruneServices", "service", {"atomic": watch((A, text))}),
-        ("Atomic.PruneNetworks", "network", {"atomic": watch((), (NET, text))}),
+        ("Atomic.PruneServices", "service", {"watch": watch((A, text))}),
+        ("Atomic.PruneNetworks", "network", {"watch": watch((), (NET, text))}),
     ):
         with pytest.raises(NotFound) as failed:
             cluster.deploy(**more)
@@ -61,7 +61,7 @@ def test_an_unknown_surplus_object_is_rejected_with_its_place(cluster: Cluster, 
 def test_an_updated_service_cannot_be_removed_in_the_same_step(cluster: Cluster) -> None:
     wanted = replace(cluster.again(A, service(A)), service_id=A)
     more: dict[str, object]
-    for more in ({"giving_way": (cluster.service(A).id,)}, {"atomic": watch((A,))}):
+    for more in ({"giving_way": (cluster.service(A).id,)}, {"watch": watch((A,))}):
         with pytest.raises(InvalidArgument, match=f"{A}: the request both updates and removes it"):
             cluster.deploy(wanted, **more)
 

@@ -135,6 +135,7 @@ def test_a_rollback_restores_the_previous_spec() -> None:
         since=seconds(NOW),
         message="update rolled back due to failure or early termination of task new1",
         unreported_error="a task has ended",
+        failed_task_id="new1",
     )
 
 

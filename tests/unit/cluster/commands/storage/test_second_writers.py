@@ -134,7 +134,7 @@ def test_a_service_that_has_ended_is_no_writer() -> None:
     assert shop.files(mounting("migrate2", volume())) == ""
 
 
-@pytest.mark.parametrize("how", [{"atomic": Watch(prune_services=("db",))}, {"outgoing": ("db",)}])
+@pytest.mark.parametrize("how", [{"watch": Watch(prune_services=("db",))}, {"outgoing": ("db",)}])
 def test_what_a_client_without_named_prunes_later_is_removed_first(how: dict[str, Any]) -> None:
     shop = Shop()
     shop.files(mounting("db", volume()))
