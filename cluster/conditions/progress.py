@@ -18,6 +18,7 @@ from cluster.conditions import task_signs
 from cluster.locality.update_order import starts_first_by_default
 from cluster.model.ids import TaskId
 from cluster.model.services.service import RestartPolicy, Service
+from cluster.model.stack import stack_of
 from cluster.model.tasks.task import Task
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
@@ -222,8 +223,9 @@ class Progress:
             counts |= task is not None and failed_at(task) >= window.since
         elif status.state.startswith("rollback"):
             counts &= status.is_automatic_rollback
-        if status.state == "rollback_completed":  # without a window, only until it is reported
-            counts &= window.is_watched and bool(window.since or status.unreported_error)
+        if status.state == "rollback_completed":  # of all history, only one that is news
+            is_news = bool(status.unreported_error) and not self._is_as_deployed()
+            counts &= window.is_watched and (window.since > 0 or is_news)
         if counts:
             return status.state
         return "updating" if is_in_progress(status) else ""
@@ -396,6 +398,13 @@ class Progress:
         older = (one for one in self.tasks if one.meta.created_at < task.meta.created_at)
         is_second = any(one.place == task.place and one.is_serving for one in older)
         return is_second and starts_first_by_default(self._state, self.service)
+
+    def _is_as_deployed(self) -> bool:
+        """Whether it has the tasks that the newest revision of its stack asks for."""
+        spec = self.service.spec
+        newest = self._state.revisions_of(stack_of(spec.labels))[-1:]
+        specs = (deployed for revision in newest for deployed in revision.services)
+        return any((s.name, s.task_template) == (spec.name, spec.task_template) for s in specs)
 
     def _awaited_by(self, task: Task) -> str:
         """Name the domains for which a task has waited; an undone spec may have had other ports."""

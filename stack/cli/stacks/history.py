@@ -313,8 +313,8 @@ def wait(
     """Wait until all services of a stack are running, like stack deploy.
 
     Failures from before the command was started count as well, and so does a rollback that has
-    undone a deployment with --detach or --atomic. Exit codes are the same as for stack deploy. STACK defaults to the
-    compose project in this directory.
+    undone a deployment with --detach or --atomic. Exit codes are the same as for stack deploy.
+    STACK defaults to the compose project in this directory.
 
     Given services of the project, it waits as Compose does: until their containers have stopped,
     without a time limit unless you set --timeout. It then exits with their exit code.
