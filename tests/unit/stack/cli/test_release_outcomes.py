@@ -88,7 +88,7 @@ async def test_a_deployment_of_the_previous_files_ends_the_warning_of_a_rollback
     back = UpdateStatus(state="rollback_completed", unreported_error="task: non-zero exit (3)")
     shop.node.memory.put(replace(web, update_status=back))
     await shop.stack("status")
-    await shop.stack("wait", "--stable", "0", code=3)
+    await shop.stack("wait", "--stable", "0")
     assert len(shop.findings()) == 1
     await shop.stack(*DEPLOY)
     assert shop.findings() == []
