@@ -302,6 +302,29 @@ def test_a_database_stays_on_an_image_that_has_used_its_files(with_db: Shop, ima
     assert "db stays at revision 3" in describe_end(rollout_json(rollout))
 
 
+def test_a_worker_with_data_returns_although_it_crashes_later_than_its_site(shop: Shop) -> None:
+    shop.behaviours = {**IMAGES, "worker:2": Behaviour(crash_after_s=3)}
+    shop.deploy(service("worker", "worker:1", volume="uploads"))
+    rollout = shop.deploy(
+        service("web", "crashing"), service("worker", "worker:2", volume="uploads")
+    )
+    assert (rollout.outcome, rollout.kept) == ("back", ())
+    assert shop.serving == {"web": "web:1", "worker": "worker:1"}
+
+
+def test_a_database_stays_that_has_served_after_a_crash(with_db: Shop) -> None:
+    with_db.behaviours = {
+        **IMAGES,
+        "db:2": Behaviour(crash_after_s=1),
+        "slow:2": Behaviour(prepare_s=20, crash_after_s=1),
+    }
+    goes_on = UpdateConfig(max_failure_ratio=1.0)
+    with_db.send(service("db", "db:2", volume="data", update=goes_on), service("web", "slow:2"))
+    with_db.run_for(3)
+    del with_db.behaviours["db:2"]
+    assert with_db.outcome().kept == ("db",)
+
+
 def test_a_database_that_refuses_its_files_returns(with_db: Shop) -> None:
     rollout = with_db.deploy(service("db", "crashing", volume="data"))
     assert (rollout.outcome, rollout.kept) == ("back", ())

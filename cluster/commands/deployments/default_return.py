@@ -12,12 +12,13 @@ from msgspec.structs import replace
 from cluster.commands.stack_revisions import services_of_stack
 from cluster.conditions import task_signs
 from cluster.conditions.verdicts import Failure
-from cluster.locality.storage import Storage, mounted_by
+from cluster.locality.storage import mounted_by
 from cluster.model.services.service import RestartPolicy, Service, ServiceSpec, UpdateConfig
 from cluster.model.stack import Rollout, ServiceLogin, StackRevision
 from cluster.model.tasks.task import Task
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.tasks.volume_mounts import mounts_of
+from cluster.model.units import Timestamp, after
 from cluster.orchestrator.scheduled_services import schedule_to_follow
 from cluster.orchestrator.slots import with_desired_state
 from cluster.orchestrator.update_failures import (
@@ -38,12 +39,14 @@ class Return(NamedTuple):
         kept: those that have their present spec in it, because of their data.
         jobs: those that get their former spec, and do not run.
         awaited: those that must run again; () for all.
+        not_before: until then, a task with data may yet show that its image does not work.
     """
 
     revision: StackRevision
     kept: tuple[str, ...] = ()
     jobs: tuple[str, ...] = ()
     awaited: tuple[str, ...] = ()
+    not_before: Timestamp = Timestamp(0)
 
 
 def is_due(state: ClusterState, name: str, rollout: Rollout, failure: Failure) -> bool:
@@ -75,14 +78,16 @@ def changed_services(state: ClusterState, name: str, rollout: Rollout) -> set[st
     return {key for key, spec in deployed.items() if spec != former.get(key)}
 
 
-def plan(state: ClusterState, former: StackRevision, rollout: Rollout) -> Return:
+def plan(state: ClusterState, former: StackRevision, rollout: Rollout, now: Timestamp) -> Return:
     """Return the way back to a revision."""
     specs = {spec.name: spec for spec in former.services}
     present = services_of_stack(state, former.stack)
     awaited = awaited_services(spec.labels for spec in former.services)
     jobs = {spec.name for spec in former.services if _is_job(state, spec, awaited)}
-    servers = (service for service in present if service.spec.name not in jobs)
-    kept = [service for service in servers if _has_served_data(state, service, former)]
+    served_at = {
+        s.id: _served_at(state, s, former, now) for s in present if s.spec.name not in jobs
+    }
+    kept = [service for service in present if served_at.get(service.id)]
     for service in kept:
         if service.spec.name not in specs:  # it may be renamed, and must stay the only writer
             for spec in _predecessors(state, service, former):
@@ -101,6 +106,7 @@ def plan(state: ClusterState, former: StackRevision, rollout: Rollout) -> Return
         kept=tuple(sorted(names)),
         jobs=tuple(sorted(jobs - unchanged)),
         awaited=tuple(sorted(specs.keys() - names - set(rollout.failing))),
+        not_before=max(served_at.values(), default=Timestamp(0)),
     )
 
 
@@ -142,16 +148,38 @@ def _is_job(state: ClusterState, spec: ServiceSpec, awaited: set[str]) -> bool:
     return last is not None and (ended_for_good(last) or last.status.message == COMPLETED_FOR_GOOD)
 
 
-def _has_served_data(state: ClusterState, service: Service, former: StackRevision) -> bool:
-    """Whether a service has worked on lasting data with another image than that data had before."""
+def _served_at(
+    state: ClusterState, service: Service, former: StackRevision, now: Timestamp
+) -> Timestamp:
+    """Return when another image than the former one counts as having used a service's data, or 0.
+
+    It does once a task has passed a health check, or has outlasted the monitor period: a server
+    that refuses its files runs only for a moment. A task that is still starting may be converting
+    them, unless its check cannot run, or the image has failed already.
+    """
     images = {spec.image for spec in _predecessors(state, service, former)}
-    if not images or service.timetable is not None:
-        return False
-    return any(
-        task.spec.container.image not in images and _written(task) and _has_served(task, service)
+    tasks = [
+        task
         for task in state.tasks.each("service", service.id)
         if task.meta.created_at >= former.meta.created_at
-    )
+        and task.spec.container.image not in images
+        and any(not mount.read_only for _, mount in mounted_by(task))
+    ]
+    if not images or service.timetable is not None:
+        return Timestamp(0)
+    has_failed = any(map(task_signs.has_failed, tasks))
+    times = []
+    for task in tasks:
+        status = task.status
+        began_at = task.running_since or status.timestamp
+        until = after(began_at, monitor_ns(policy_in_force(service)))
+        is_alive = status.state in {TaskState.STARTING, TaskState.RUNNING}
+        has_lasted = (now if is_alive else status.timestamp) >= until
+        if task.running_since and (_has_check(task) or has_lasted):
+            times.append(began_at)
+        elif is_alive and not (has_failed or task_signs.has_broken_check(task)):
+            times.append(until)
+    return min(times, default=Timestamp(0))
 
 
 def _predecessors(
@@ -168,21 +196,8 @@ def _predecessors(
     ]
 
 
-def _written(task: Task) -> list[Storage]:
-    return [storage for storage, mount in mounted_by(task) if not mount.read_only]
-
-
-def _has_served(task: Task, service: Service) -> bool:
-    """Whether a task has served, or may still be converting its data.
-
-    A server that refuses its files counts as running for a moment, unless it has a check to pass.
-    """
-    status = task.status
-    if status.state in {TaskState.STARTING, TaskState.RUNNING}:
-        return not task_signs.has_broken_check(task)
-    if not task.running_since:
-        return False
+def _has_check(task: Task) -> bool:
+    """Whether a task has a health check; only an early pass shows one of its image."""
     check = task.spec.container.health_check
-    has_passed = check is not None and check.test[:1] not in ((), ("NONE",))
-    has_lasted = status.timestamp - task.running_since > monitor_ns(policy_in_force(service))
-    return has_passed or has_lasted or status.is_unconfirmed or status.head_start_ns > 0
+    has_own = check is not None and check.test[:1] not in ((), ("NONE",))
+    return has_own or task.status.is_unconfirmed or task.status.head_start_ns > 0

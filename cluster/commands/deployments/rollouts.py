@@ -320,7 +320,9 @@ def _go_back(
         revision = find_revision(tx.state, name, back.former)
         way = default_return.Return(revision)
         if back.on_failure != "atomic":
-            way = default_return.plan(tx.state, revision, back)
+            way = default_return.plan(tx.state, revision, back, tx.now)
+        if way.not_before > tx.now:
+            return way.not_before
         restore_revision(attempt, name, way.revision, new_id, author=back.author, message=message)
         default_return.skip_jobs(attempt, way.jobs)
     except ClusterError as error:
