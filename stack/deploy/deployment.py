@@ -329,7 +329,8 @@ class Deployment:
             return
         waiting = msgspec.structs.replace(self._waiting, stable_s=0.0)
         with self._explaining_failures():
-            if shown.get("Rollout", {}).get("State") in UNDECIDED:
+            # If a rollout is going back, the files ask for what it returns to.
+            if shown.get("Rollout", {}).get("State") == "under way":
                 mark = mark_now(self._client, applied.service_ids)
                 self._watch(0).join(shown["Rollout"], applied.service_ids, waiting, mark)
             else:

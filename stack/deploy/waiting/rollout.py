@@ -90,10 +90,8 @@ class RolloutWatch:
         try:
             while is_open and not self.look():
                 if self._poller.now() - began_s > waiting.timeout_s:
-                    number = self._revision
-                    raise TimedOut(
-                        f"revision {number} is not decided after {waiting.timeout_s:g} s"
-                    )
+                    late = f"is not decided after {waiting.timeout_s:g} s"
+                    raise TimedOut(f"revision {self._revision} {late}")
                 self._poller.sleep(INTERVAL_S)
         except TimedOut:
             if rollout["OnFailure"] == "atomic" or self._is_undone:
@@ -138,10 +136,8 @@ class RolloutWatch:
             return bool(rollout["State"] == "held")
         if self._is_undone:  # its task has been shown
             rollout["Task"] = ""
-        if rollout["State"] == "stuck":
-            rollout["Failure"] = (
-                "failed"  # whatever the release has failed for, its rollback has too
-            )
+        if rollout["State"] == "stuck":  # whatever the release has failed for, its rollback has too
+            rollout["Failure"] = "failed"
         is_back = rollout["State"] == "back" and rollout["Former"]
         raise error_of(rollout, describe_end(rollout), is_undone=bool(is_back))
 
