@@ -77,10 +77,11 @@ class RootGroup(SectionedGroup):
             advice = suggest(name, self.list_commands(ctx))
             ctx.fail(f"No such command {name!r}. {advice}".rstrip())
         if isinstance(command, click.Group) and rest and rest[0] not in command.commands:
-            from stack.cli.suggestions import IN_GROUPS, sentence
+            from stack.cli.suggestions import IN_GROUPS
+            from stack.engine_api.wording import as_sentence
 
             if hint := IN_GROUPS.get((name, rest[0])):
-                ctx.fail(f"No such command '{name} {rest[0]}'. {sentence(hint)}")
+                ctx.fail(f"No such command '{name} {rest[0]}'. {as_sentence(hint)}")
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the command; add to its error which server was asked, if that may matter."""

@@ -10,6 +10,7 @@ import click
 
 from stack.cli.compose_advice import REFUSED_COMMANDS, advice_for_option
 from stack.cli.former_names import renaming_of
+from stack.engine_api.wording import as_sentence
 
 _MIN_SIMILARITY: Final = 0.7
 """A name that is less similar than this is taken for another word, and not for a typing error."""
@@ -92,7 +93,7 @@ def suggest(name: str, commands: Sequence[str]) -> str:
         if similar[0] in commands:
             return f"Did you mean '{similar[0]}'?"
         name = similar[0]
-    return sentence(INSTEAD[name])
+    return as_sentence(INSTEAD[name])
 
 
 def explain_option(error: click.NoSuchOption) -> str:
@@ -103,15 +104,10 @@ def explain_option(error: click.NoSuchOption) -> str:
         return renaming
     message = f"No such option {error.option_name!r}."
     if advice := advice_for_option(command, error.option_name):
-        return f"{message} {sentence(advice)}"
+        return f"{message} {as_sentence(advice)}"
     similar = [
         repr(option)
         for option in error.possibilities or ()
         if _DESTRUCTIVE_WORDS.isdisjoint(option.split("-"))
     ]
     return f"{message} Did you mean {' or '.join(similar)}?" if similar else message
-
-
-def sentence(hint: str) -> str:
-    """Return a hint as a sentence."""
-    return f"{hint[0].upper()}{hint[1:]}."

@@ -9,15 +9,15 @@ the default that ``stack node add`` or ``stack cluster use`` has stored on this 
 import functools
 import os
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from shlex import join
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from stack.console.terminal import YELLOW, one_line, paint, say
-from stack.engine_api.docker_phrases import NO_MANAGER, OF_WORKERS, PAGE_NOT_FOUND
+from stack.engine_api.docker_phrases import NO_MANAGER, OF_WORKERS
 from stack.errors import EngineUnreachable, NotFound, StackError, Unavailable, UsageError
 
 if TYPE_CHECKING:
@@ -246,17 +246,6 @@ def _add_managers(error: StackError, ctx: click.Context) -> None:
         if has_stack:
             note += f", or from here with an SSH login: stack -H ssh://root@{hosts[0]} ls"
         error.add_note(note)
-
-
-@contextmanager
-def if_unsupported(instead: StackError) -> Iterator[None]:
-    """Raise another error if the server does not have the route of a request."""
-    try:
-        yield
-    except NotFound as error:
-        if PAGE_NOT_FOUND not in str(error):
-            raise
-        raise instead from None
 
 
 def now_s() -> float:

@@ -302,13 +302,9 @@ class EngineClient(Connection):
         """List the revisions of a stack, newest first."""
         return self._of_stack("GET", stack, "/revisions") or []
 
-    def stack_revision(self, stack: str, number: int, *, present: bool = False) -> Json:
-        """Return a revision with the specs of its services.
-
-        With `present` the response also has the specs that the services have now.
-        """
-        query = {"present": "true"} if present else None
-        return self._of_stack("GET", stack, f"/revisions/{number}", query)
+    def stack_revision(self, stack: str, number: int) -> Json:
+        """Return a revision with the specs of its services."""
+        return self._of_stack("GET", stack, f"/revisions/{number}")
 
     def deploy_stack(self, stack: str, request: Json) -> Json:
         """Create and update the objects of a stack in one transaction.

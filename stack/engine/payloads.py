@@ -71,11 +71,8 @@ class TaskStatus(TypedDict, total=False):
     Warnings: list[str]
     Timestamp: str
     UnhealthySince: str
-    UnhealthyAfter: int
     HasData: bool
-    OpenPorts: list[int]
     ClosedPorts: list[int]
-    PortWait: int
     KilledAfter: int
     PortStatus: Json
     ContainerStatus: Json

@@ -11,7 +11,7 @@ import click
 from stack.cli.commands import without_alias
 from stack.cli.compose_advice import ANY_COMMAND, REFUSED_COMMANDS, REFUSED_OPTIONS
 from stack.cli.root_command import cli as stack
-from stack.cli.suggestions import sentence
+from stack.engine_api.wording import as_sentence
 from tests.compat.compose_help import Option, options_of, recorded
 
 _WAITS = "Limits how long the command waits. `-t` is the time that containers get to stop."
@@ -122,4 +122,4 @@ def has_own_short_form(option: Option) -> bool:
 
 
 def _marked(advice: str) -> str:
-    return re.sub(r"'((?:stack|docker) [^']+)'", r"`\1`", sentence(advice))
+    return re.sub(r"'((?:stack|docker) [^']+)'", r"`\1`", as_sentence(advice))

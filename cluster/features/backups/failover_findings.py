@@ -17,7 +17,7 @@ from cluster.locality.homes import homes_of, left_volumes
 from cluster.locality.left_volumes import aside_name
 from cluster.locality.twins import twins_in_failover
 from cluster.model.messages.diagnosis import Finding, finding
-from cluster.model.services.cron import exact_time
+from cluster.model.services.cron import time_text
 from cluster.model.services.service import ServiceSpec
 from cluster.model.tasks.volume_mounts import mounts_of
 from cluster.model.units import Timestamp
@@ -98,10 +98,10 @@ def _cost_finding(costs: Sequence[Cost]) -> Finding:
     """Describe a failover; an alert shows the text up to its first semicolon."""
     failover = costs[0].failover
     node = failover.node_name
-    since = exact_time(min(cost.failover.taken_at for cost in costs))
+    since = time_text(min(cost.failover.taken_at for cost in costs))
     names = tuple(cost.volume for cost in costs)
     volumes = name_some(names, _MAX_NAMED)
-    text = f"writes from {since} to {exact_time(failover.at)} are missing in {volumes}"
+    text = f"writes from {since} to {time_text(failover.at)} are missing in {volumes}"
     key = f"{failover.node_id} at {failover.at}"
     asides = [cost.aside for cost in costs if cost.aside]
     if not asides:

@@ -15,7 +15,7 @@ from cluster.locality.exchanges import exchanges_in, node_of_exchange
 from cluster.locality.homes import homes_of
 from cluster.locality.renewal import is_renewable
 from cluster.model.messages.diagnosis import Finding, finding
-from cluster.model.services.cron import exact_time, time_text
+from cluster.model.services.cron import time_text
 from cluster.model.units import Timestamp
 from cluster.model.volumes.offsite import Saved
 from cluster.model.volumes.volume import VolumeBackup
@@ -64,7 +64,7 @@ def _partial_failovers(state: ClusterState, now: Timestamp) -> Iterator[Finding]
         ]
         if others and name == group.names[0]:
             text = (
-                f"volume {name} has gone back to {exact_time(origin.taken_at)}, but the data of"
+                f"volume {name} has gone back to {time_text(origin.taken_at)}, but the data of"
                 f" {', '.join(others)} is of another moment"
             )
             remedy = "check that they still match, as rows may name files that are missing"

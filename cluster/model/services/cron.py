@@ -112,11 +112,6 @@ def time_text(at: Timestamp) -> str:
     return f"{datetime.fromtimestamp(at // SECOND_NS, UTC):%Y-%m-%d %H:%M:%S} UTC"
 
 
-def exact_time(moment: Timestamp) -> str:
-    """Return a time for users with its seconds."""
-    return f"{datetime.fromtimestamp(moment // SECOND_NS, UTC):%Y-%m-%d %H:%M:%S} UTC"
-
-
 def name_stamp(at: Timestamp) -> str:
     """Return a time in UTC as a part of a name, such as ``20260131-140200``."""
     return f"{datetime.fromtimestamp(at // SECOND_NS, UTC):%Y%m%d-%H%M%S}"

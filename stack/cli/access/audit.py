@@ -1,18 +1,16 @@
 """``stack audit``: shows the cluster's audit log."""
 
-from http import HTTPStatus
 from typing import Final
 
 import click
 
-from stack.console.command_context import if_unsupported, pass_client
+from stack.console.command_context import pass_client
 from stack.console.option_groups import text_option
 from stack.console.output.rows import table_columns
 from stack.console.output.tables import Listing, date_and_time, list_options
 from stack.console.points_in_time import unix_time_of
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
-from stack.errors import NotFound
 
 _DEFAULT_LIMIT: Final = 50
 """About one screen of entries."""
@@ -44,11 +42,8 @@ def audit(client: EngineClient, *, stack: str, since: str, limit: int, listing: 
     Rejected requests of deploy tokens are included, at most one per minute. The table shows three
     changes per record, and --json up to 50. The newest 3000 records are kept.
     """
-    with if_unsupported(
-        NotFound(HTTPStatus.NOT_FOUND, "the server does not support audit logs: connect to stackd")
-    ):
-        since = unix_time_of("--since", since, client.now_s)
-        found = client.audit(stack=stack, since=since, limit=limit)
+    since = unix_time_of("--since", since, client.now_s)
+    found = client.audit(stack=stack, since=since, limit=limit)
     rows = found if listing.form == "json" else [_row(one) for one in found]
     if listing.form == "table":
         for row in rows:

@@ -6,7 +6,6 @@ import sys
 import webbrowser
 from contextlib import suppress
 from getpass import getuser
-from http import HTTPStatus
 
 import click
 
@@ -14,7 +13,7 @@ from stack.console.command_context import pass_client
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.dashboard_relay import DashboardRelay
-from stack.errors import NotFound, StackError
+from stack.errors import StackError
 
 
 @click.command()
@@ -34,14 +33,8 @@ def ui(client: EngineClient, *, port: int, no_browser: bool) -> None:
     that you connect with. The printed link works once, in one browser. If you are root, open the
     link yourself. Press Ctrl-C to quit.
     """
-    try:
-        with client:
-            client.dashboard_session()
-    except NotFound:
-        raise NotFound(
-            HTTPStatus.NOT_FOUND,
-            "the server has no dashboard: connect to stackd",
-        ) from None
+    with client:
+        client.dashboard_session()
     try:
         relay = DashboardRelay(client, port)
     except OSError as error:

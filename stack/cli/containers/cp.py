@@ -71,15 +71,15 @@ def cp(
     first = replicas.targets[0]
     remote = _ContainerPath(client.containers, first.container, path, archive)
     if remote_source:
-        with reaching(client, first):
+        with reaching(first):
             _copy_from(remote, destination, follow_link=follow_link)
         return
     is_repeated = len(replicas.targets) > 1
     with _opened(source, follow_link=follow_link, is_repeated=is_repeated) as prepare:
         if is_repeated or replicas.absent:
-            _copy_to_each(client, replicas, remote, prepare)
+            _copy_to_each(replicas, remote, prepare)
         else:
-            with reaching(client, first):
+            with reaching(first):
                 prepare(remote).send()
 
 
@@ -234,9 +234,7 @@ def _chunks(file: IO[bytes]) -> Iterator[bytes]:
     return iter(lambda: file.read(_CHUNK_BYTES), b"")
 
 
-def _copy_to_each(
-    client: EngineClient, replicas: Replicas, remote: _ContainerPath, prepare: _Prepare
-) -> None:
+def _copy_to_each(replicas: Replicas, remote: _ContainerPath, prepare: _Prepare) -> None:
     """Copy to the path of `remote` in as many replicas as possible, and fail if some are left.
 
     All uploads are prepared before the first is sent. Otherwise a replica that shares a volume with
@@ -247,7 +245,7 @@ def _copy_to_each(
     @contextmanager
     def noting_failure(target: Target) -> Iterator[None]:
         try:
-            with reaching(client, target):
+            with reaching(target):
                 yield
         except StackError as error:
             reason = "; ".join((str(error), *getattr(error, "__notes__", ())))

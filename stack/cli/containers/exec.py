@@ -70,7 +70,7 @@ def exec_(
         **dict.fromkeys(("AttachStdin", "AttachStdout", "AttachStderr"), not process.detach),
         "DetachKeys": detach_keys,
     }
-    with reaching(client, found):
+    with reaching(found):
         exec_id = _retry_while_paused(
             found.name, lambda: containers.create_command(found.container, request)
         )
@@ -132,7 +132,7 @@ def attach(
     found = find_target(client, target, index)
     container = found.container
     containers = client.containers
-    with reaching(client, found):
+    with reaching(found):
         config = containers.inspect(container)["Config"]
     has_terminal = bool(config["Tty"])
     has_input = bool(config["OpenStdin"]) and not no_stdin

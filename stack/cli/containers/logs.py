@@ -1,7 +1,7 @@
 """``stack logs`` and ``stack service logs``: print the logs of tasks on all nodes.
 
 The nodes search their logs, with those of removed containers (`stack.features.logs.search`).
-Docker's routes serve --follow, and servers that cannot search.
+Docker's routes serve --follow.
 """
 
 import sys
@@ -33,7 +33,7 @@ from stack.engine.payloads import Json, Service, node_name
 from stack.engine_api.log_search import MOST_TEXT_BYTES
 from stack.errors import NotDeployed, NotFound, StackError, UsageError
 from stack.features.logs.matches import Matching, last_of_each_task, with_context
-from stack.features.logs.search import LogSearch, can_search
+from stack.features.logs.search import LogSearch
 from stack.help_layout import SectionedCommand
 from stack.translate.object_names import stack_label
 
@@ -220,7 +220,7 @@ def _show(client: EngineClient, targets: list[_Target], shown: _Format) -> None:
     if shown.index and sources and (len(sources) > 1 or sources[0].place.startswith("tasks/")):
         raise UsageError("--index: name exactly one service")
     wants_kept = not follows or bool(since or shown.matching.texts)
-    if wants_kept and can_search(client):
+    if wants_kept:
         searched_s = client.now_s() if follows else 0
         printed = _search(client, targets, shown)
         if follows and sources:
@@ -229,15 +229,13 @@ def _show(client: EngineClient, targets: list[_Target], shown: _Format) -> None:
             rest = msgspec.structs.replace(shown, tail="0" if is_only_new else "all")
             if float(since or 0) < searched_s - _CLOCK_SKEW_S:
                 rest = msgspec.structs.replace(rest, since=f"{searched_s - _CLOCK_SKEW_S:.0f}")
-            _read_sources(client, sources, rest, printed, follows=True, left_s=left_s)
+            _follow(client, sources, rest, printed, left_s)
         return
-    if shown.first_failure:
-        raise StackError("--first-failure: the server keeps no logs: connect to stackd")
     if missing := next((target.missing for target in targets if target.missing), None):
         raise missing
     if shown.index:
         _check_replica(client, sources[0], shown.index)
-    _read_sources(client, sources, shown, {}, follows=follows, left_s=left_s)
+    _follow(client, sources, shown, {}, left_s)
 
 
 def _check_matching(matching: Matching) -> None:
@@ -299,27 +297,25 @@ def _search(client: EngineClient, targets: list[_Target], shown: _Format) -> Map
     return search.newest
 
 
-def _read_sources(
+def _follow(
     client: EngineClient,
     sources: list[_Source],
     shown: _Format,
     printed: Mapping[str, str],
-    *,
-    follows: bool,
     left_s: float | None,
 ) -> None:
-    """Print the logs from Docker's routes; following ends after `left_s`, if that is given.
+    """Follow the logs on Docker's routes; that ends after `left_s`, if that is given.
 
     `printed` has the times up to which a search has printed the lines of tasks.
     """
 
     def read(source: _Source) -> Iterator[list[LogLine]]:
-        has_times = shown.timestamps or bool(shown.until or printed) or not follows
+        has_times = shown.timestamps or bool(shown.until or printed)
         query = {
             "stdout": 1,
             "stderr": 1,
             "details": 1,
-            "follow": int(follows),
+            "follow": 1,
             "timestamps": int(has_times),
             "tail": shown.tail,
             "since": shown.since or None,
@@ -337,9 +333,7 @@ def _read_sources(
                 log = containing(log, shown.matching.texts[0])
             yield from before(log, float(shown.until)) if shown.until else log
 
-    if not follows:
-        _print(client, in_order_of_time(chain.from_iterable(map(read, sources))), shown)
-    elif len(sources) == 1 and left_s is None:
+    if len(sources) == 1 and left_s is None:
         _print(client, read(sources[0]), shown)
     else:
         threads = ThreadPoolExecutor(len(sources))

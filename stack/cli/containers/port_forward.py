@@ -14,7 +14,6 @@ from stack.console.command_context import pass_client, print_warnings
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.raw_stream import RawStream
-from stack.engine_api.docker_phrases import PAGE_NOT_FOUND
 from stack.errors import StackError, UsageError
 
 _MAX_PORT: Final = 65535
@@ -34,12 +33,7 @@ def port_forward(client: EngineClient, name: str, ports: str) -> None:
     """
     local, port = _parse_ports(ports)
     target = find_target(client, name)
-    try:
-        client.request("POST", f"/containers/{target.container}/port-forward", {"port": port})
-    except StackError as error:
-        if PAGE_NOT_FOUND in str(error):
-            error.add_note("the server forwards no ports: connect to stackd")
-        raise
+    client.request("POST", f"/containers/{target.container}/port-forward", {"port": port})
 
     def serve(accepted: socket.socket) -> None:
         with accepted, suppress(OSError):

@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from http import HTTPStatus
 from typing import NamedTuple
 
@@ -12,14 +12,14 @@ from stack.engine.client import EngineClient
 from stack.engine.payloads import Service, Task, node_name
 from stack.engine_api.docker_phrases import NO_SUCH_CONTAINER
 from stack.engine_api.well_known import NAMESPACE_LABEL
-from stack.errors import NotFound, StackError, UsageError
+from stack.errors import NotFound, UsageError
 from stack.translate.object_names import stack_label
 
 _SHOWN_TASKS = 6
 
 
 class Target(NamedTuple):
-    """A container, how messages call it, and the ID of its node if a task was named.
+    """A container, and how messages call it.
 
     `hint` explains why there may be no such container.
     """
@@ -27,7 +27,6 @@ class Target(NamedTuple):
     container: str
     name: str
     hint: str = ""
-    node_id: str = ""
     full_text: str = ""  # what was named, with its stack
 
 
@@ -84,25 +83,20 @@ def find_replicas(client: EngineClient, text: str, index: int = 0) -> Replicas:
 
 
 @contextmanager
-def reaching(client: EngineClient, target: Target) -> Iterator[None]:
+def reaching(target: Target) -> Iterator[None]:
     """Add a note to the server's error that the target's container does not exist, saying why."""
     try:
         yield
     except NotFound as error:
-        if NO_SUCH_CONTAINER not in str(error):
-            raise
-        if target.hint:
+        if target.hint and NO_SUCH_CONTAINER in str(error):
             error.add_note(target.hint)
-        elif target.node_id:
-            with suppress(StackError):  # such as a node that has left: the first error counts
-                _note_unreachable_node(client, target, error)
         raise
 
 
 def _target(service_name: str, task: Task, full_text: str) -> Target:
     container = (task["Status"].get("ContainerStatus") or {}).get("ContainerID")
     name = _task_name(service_name, task)
-    return Target(str(container), name, node_id=task["NodeID"], full_text=full_text)
+    return Target(str(container), name, full_text=full_text)
 
 
 def _task_name(service_name: str, task: Task) -> str:
@@ -122,17 +116,6 @@ def _service_and_place(services: list[Service], text: str) -> tuple[Service | No
         place = text[at + 1 :]
         service = service_called(services, text[:at])
     return service, place
-
-
-def _note_unreachable_node(client: EngineClient, target: Target, error: NotFound) -> None:
-    """Add a note to `error` if the task runs on another node than the server that was asked."""
-    node = node_name(client.node(target.node_id))
-    asked = client.info()["Name"]
-    if asked != node:
-        error.add_note(
-            f"{target.name} runs on {node}, and {asked} reaches only its own containers, "
-            f"as Docker Swarm does: connect to {node}"
-        )
 
 
 def _stack_hint(client: EngineClient, services: list[Service], name: str) -> str:

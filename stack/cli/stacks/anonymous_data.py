@@ -38,11 +38,8 @@ renew_option = click.option(
 
 
 def anonymous_volumes(client: EngineClient) -> list[Json]:
-    """Return the volumes that keep anonymous data, on all nodes; Docker Swarm has none."""
-    try:
-        listed = client.volumes()["Volumes"]
-    except NotFound:
-        return []
+    """Return the volumes that keep anonymous data, on all nodes."""
+    listed = client.volumes()["Volumes"]
     return [one for one in listed if is_anonymous(one["Name"], one.get("Labels"))]
 
 
@@ -171,7 +168,7 @@ def check_recreated(
 def check_kept(client: EngineClient, services: Iterable[Service]) -> None:
     """Refuse to stop a service whose nodes would not keep its anonymous volumes.
 
-    That applies to Docker Swarm, and on nodes of 0.7.0 to a service of Docker's own client.
+    That applies on nodes of 0.7.0 to a service of Docker's own client.
 
     Raises:
         StackError: a container of such a service has an anonymous volume.

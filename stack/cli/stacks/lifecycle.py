@@ -21,7 +21,7 @@ from stack.console.option_groups import default_flag
 from stack.console.output.deploy_output import output_of
 from stack.console.project_choice import stack_here
 from stack.console.service_names import find_service
-from stack.console.terminal import say
+from stack.console.terminal import show_progress
 from stack.console.wait_options import wait_time_options
 from stack.deploy.options import WaitOptions
 from stack.deploy.planning.plan import in_order
@@ -62,7 +62,9 @@ def stop(
     with stopping_within(client, _services_of(client, specs), stop_s):
         stop_services(client, specs, _say_stopped, Poller(), timeout_s, print_warnings)
     if renew:
-        discard_anonymous(client, [one["Name"] for one in specs], _say, Poller(), timeout_s)
+        discard_anonymous(
+            client, [one["Name"] for one in specs], show_progress, Poller(), timeout_s
+        )
 
 
 @click.command()
@@ -121,7 +123,7 @@ def restart(
     with stopping_within(client, [*services, *followers], stop_s):
         if renew:
             full_names = [one["Name"] for one in specs]
-            discard_anonymous(client, full_names, _say, Poller(), waiting.timeout_s)
+            discard_anonymous(client, full_names, show_progress, Poller(), waiting.timeout_s)
         _update_and_wait(client, specs, restart_spec, waiting, followers)
 
 
@@ -186,8 +188,4 @@ def _has_files(spec: Json) -> bool:
 
 
 def _say_stopped(name: str) -> None:
-    _say(f"{name} stopped")
-
-
-def _say(text: str) -> None:
-    say(text, err=True)
+    show_progress(f"{name} stopped")

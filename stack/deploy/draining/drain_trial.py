@@ -37,7 +37,7 @@ class DrainTrial(NamedTuple):
 
 
 def try_drain(client: EngineClient, node: Node) -> DrainTrial:
-    """Return the managers' trial of a drain; an empty one on Docker Swarm.
+    """Return the managers' trial of a drain; an empty one from managers of 0.7.0.
 
     Raises:
         StackError: the managers move no data at a drain, and would give some up.

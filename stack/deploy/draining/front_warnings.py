@@ -11,5 +11,5 @@ def front_warnings(client: EngineClient, node: str, *, volume: str | None = None
     path = f"/stackyard/nodes/{quote(node, safe='')}/front-warnings"
     try:
         return list(client.request("GET", path, {"volume": volume})["Warnings"])
-    except EngineError:  # Docker Swarm lacks the route, and the change reports any other cause
+    except EngineError:  # the change itself reports the cause
         return []

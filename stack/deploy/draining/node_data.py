@@ -5,7 +5,6 @@ from typing import NamedTuple
 
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Node
-from stack.errors import NotFound
 
 
 class NodeData(NamedTuple):
@@ -20,12 +19,9 @@ class NodeData(NamedTuple):
 
 
 def data_on(client: EngineClient, nodes: Iterable[Node]) -> NodeData:
-    """Return the data of services on some nodes; none if the server does not track volumes."""
+    """Return the data of services on some nodes."""
     ids = {one["ID"] for one in nodes}
-    try:
-        listed = client.volumes()
-    except NotFound:
-        return NodeData(volumes=[], paths=[])
+    listed = client.volumes()
 
     def in_use(kind: str) -> list[Json]:
         return [one for one in listed.get(kind, ()) if one["NodeID"] in ids and one["Services"]]

@@ -17,15 +17,6 @@ _SECONDS_END: Final = len("2026-12-21T18:05:59")
 _decoder = msgspec.json.Decoder(SearchPart)
 
 
-def can_search(client: EngineClient) -> bool:
-    """Whether the server is stackd; Docker Swarm keeps no logs, and its nodes have no features.
-
-    Unlike `EngineClient.is_stackd`, this asks for nothing that a deploy token is refused.
-    """
-    managers = client.nodes({"role": "manager"})
-    return any((node.get("Description") or {}).get("Features") for node in managers)
-
-
 class LogSearch:
     """The searches of one command.
 

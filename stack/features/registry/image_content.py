@@ -8,7 +8,6 @@ Formats: OCI image index, manifest, configuration and layer, and their forerunne
 
 import hashlib
 import json
-import posixpath
 import tarfile
 import zlib
 from collections.abc import Callable, Iterator
@@ -16,6 +15,7 @@ from contextlib import AbstractContextManager
 from typing import IO, Final, NamedTuple
 
 from stack.engine.payloads import Json
+from stack.engine_api.host_paths import normal_path
 
 OpenBlob = Callable[[str], AbstractContextManager[IO[bytes]]]
 """Opens the blob with a digest."""
@@ -122,7 +122,7 @@ def _files_of(digest: str, open_blob: OpenBlob) -> dict[str, _File]:
     with open_blob(digest) as blob, tarfile.open(fileobj=blob, mode="r:*") as archive:
         for entry in archive:
             headers = entry.pax_headers.items()
-            files[_path(entry.name)] = _File(
+            files[normal_path(entry.name)] = _File(
                 kind=entry.type,
                 mode=entry.mode & 0o7777,  # older engines add the kind of file
                 owner=(entry.uid, entry.gid),
@@ -132,10 +132,6 @@ def _files_of(digest: str, open_blob: OpenBlob) -> dict[str, _File]:
                 checksum=_checksum(archive.extractfile(entry) if entry.isreg() else None),
             )
     return files
-
-
-def _path(name: str) -> str:
-    return posixpath.normpath("/" + name.lstrip("/"))
 
 
 def _checksum(file: IO[bytes] | None) -> bytes:

@@ -39,8 +39,7 @@ class EngineServer:
         self.files: dict[str, list[Json]] = {"secrets": [], "configs": []}
         self.clock: Callable[[], float] | None = None  # the Unix time there, None for the real one
         self.log = b""
-        self.logs: dict[str, bytes] = {}  # of services that have another one
-        self.search: bytes | None = None  # the response to a search of logs, if it has that route
+        self.search = b""  # the response to a search of logs
         self.quiet: dict[str, threading.Event] = {}  # services whose log is empty until then
         self.audit: list[Json] | None = None  # None for a server that has no such log
         self.log_queries: list[dict[str, str]] = []
@@ -204,8 +203,8 @@ class EngineServer:
                 self.log_queries.append({**query, "of": f"{kind}/{name}"})
                 if name in self.quiet:
                     self.quiet[name].wait()
-                return self.logs.get(name, self.log)
-            case "GET", ["stackyard", "logs"] if self.search is not None:
+                return self.log
+            case "GET", ["stackyard", "logs"]:
                 self.log_queries.append(query)
                 return self.search
             case "GET", ["tasks", name]:

@@ -19,7 +19,7 @@ from cluster.features.backups.rules.own_backups import WantedBackup
 from cluster.features.backups.rules.restore_plan import RestorePlan, check_restorable, joined
 from cluster.features.backups.rules.snapshot_restores import node_for, snapshot_parts
 from cluster.locality.homes import check_free, home_node
-from cluster.model.services.cron import exact_time
+from cluster.model.services.cron import time_text
 from cluster.model.units import Timestamp
 from cluster.model.volumes.offsite import OffsiteSnapshot
 from cluster.store.state import ClusterState
@@ -113,7 +113,7 @@ def _plan_offsite(
     ]
     check_restorable(state, parts)
     note = (
-        f"The off-site backup of {', '.join(names)} dates from {exact_time(chosen[names[0]].at)}."
+        f"The off-site backup of {', '.join(names)} dates from {time_text(chosen[names[0]].at)}."
         " What was written since is not in it."
     )
     return RestorePlan(parts, [note], wanted.options)

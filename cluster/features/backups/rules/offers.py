@@ -33,7 +33,7 @@ from cluster.locality.place import DAY_NS, Offer
 from cluster.locality.places import suits
 from cluster.locality.storage import Storage, storage_map
 from cluster.model.messages.diagnosis import Finding, finding
-from cluster.model.services.cron import exact_time
+from cluster.model.services.cron import time_text
 from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
 from cluster.model.units import Timestamp
@@ -89,7 +89,7 @@ def about_passed_over(state: ClusterState, sources: Sequence[Source]) -> list[st
     names: dict[str, list[str]] = {}
     for newer in (source.newer for source in sources if source.newer is not None):
         where = f"{newer.node.shown_name}, {obstacle_on_keeper(state, newer)}"
-        names.setdefault(f"of {exact_time(newer.taken_at)}, is on {where}", []).extend(newer.names)
+        names.setdefault(f"of {time_text(newer.taken_at)}, is on {where}", []).extend(newer.names)
     return [f"a newer backup of {', '.join(own)}, {facts}" for facts, own in names.items()]
 
 
@@ -142,7 +142,7 @@ def _about_command(state: ClusterState, sources: Sequence[Source], now: Timestam
         age = f"up to {age}"
     return (
         f"the newest {which} is {age} old, {' and '.join(places)}, and lacks the writes since"
-        f" {exact_time(oldest)}: `{restore_command(sources)}` restores it"
+        f" {time_text(oldest)}: `{restore_command(sources)}` restores it"
     )
 
 

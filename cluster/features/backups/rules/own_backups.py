@@ -37,7 +37,7 @@ from cluster.locality.renewal import is_renewable
 from cluster.locality.restored import check_certain
 from cluster.locality.storage import Storage, storage_map
 from cluster.model.nodes.node import Node
-from cluster.model.services.cron import exact_time, time_text
+from cluster.model.services.cron import time_text
 from cluster.model.tasks.volume_mounts import volumes_of_service
 from cluster.model.units import Timestamp
 from cluster.model.volumes.volume import VolumeBackup
@@ -296,7 +296,7 @@ def _about_loss(state: ClusterState, chosen: BackupSet, target: Node, now: Times
     there = target.shown_name
     age = lost_volumes.age_of(chosen.taken_at, now).text
     home = homes_of(state).get(name)
-    at = exact_time(chosen.taken_at)
+    at = time_text(chosen.taken_at)
     sentences = [
         f"The backup on {keeper} dates from {at}, {age} old. What was written since is not in it."
     ]

@@ -20,7 +20,7 @@ from cluster.features.volumes.rules import common_source, source_of
 from cluster.locality.homes import home_node
 from cluster.model.ids import NodeId
 from cluster.model.nodes.node import Node
-from cluster.model.services.cron import exact_time
+from cluster.model.services.cron import time_text
 from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState
 from stack.engine_api.backup_policy import ID_CHARACTERS
@@ -120,7 +120,7 @@ def about_newer(state: ClusterState, chosen: BackupSet) -> list[str]:
     newest = [one for name in chosen.names for one in current_backups(state, name)[-1:]]
     whole_at = min((backup.taken_at for backup in newest), default=0)
     return [
-        f"Volume {backup.volume} has a newer backup, of {exact_time(backup.taken_at)}, without the"
+        f"Volume {backup.volume} has a newer backup, of {time_text(backup.taken_at)}, without the"
         " rest of its service's volumes. If they need not match, afterwards run"
         f" `stack backup restore {backup.volume} --id {backup.id[:ID_CHARACTERS]}`."
         for backup in newest

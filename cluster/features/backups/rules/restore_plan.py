@@ -16,7 +16,7 @@ from cluster.locality.homes import check_free
 from cluster.locality.renewal import is_renewable
 from cluster.locality.storage import Storage, storage_map
 from cluster.model.nodes.node import Node
-from cluster.model.services.cron import exact_time, time_text
+from cluster.model.services.cron import time_text
 from cluster.model.spec_struct import Labels
 from cluster.model.units import Timestamp
 from cluster.model.volumes.offsite import OffsiteSnapshot
@@ -157,7 +157,7 @@ def consequences_of(state: ClusterState, plan: RestorePlan) -> list[str]:
     for part in plan.parts:
         by_moment.setdefault(part.taken_at, []).append(part.volume)
     if len(by_moment) > 1:
-        moments = (f"{', '.join(names)} from {exact_time(at)}" for at, names in by_moment.items())
+        moments = (f"{', '.join(names)} from {time_text(at)}" for at, names in by_moment.items())
         sentences.append(
             f"The volumes come from different moments, and may not match: {'; '.join(moments)}."
         )

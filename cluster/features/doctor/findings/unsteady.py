@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from cluster.dispatcher.network_views import tunnel_ports
 from cluster.model.messages.diagnosis import Finding, NetworkDiagnosis, finding
 from cluster.model.nodes.node import Node
-from cluster.model.services.cron import exact_time
+from cluster.model.services.cron import time_text
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.store.state import ClusterState
 from cluster.store.unsteady_nodes import (
@@ -61,7 +61,7 @@ def _silence_finding(node: Node, now: Timestamp) -> Finding:
     last = silences[-1]
     event = "stood still" if last.is_stall else "was down without a reboot"
     length_s = max(1, round(last.length_ns / SECOND_NS))
-    text = f"{event} for {length_s} s, until {exact_time(last.ended_at)}"
+    text = f"{event} for {length_s} s, until {time_text(last.ended_at)}"
     remedy = _STALL_REMEDY if last.is_stall else _SILENCE_REMEDY
     if not is_flapping(node, now):
         return finding("note", "nodes.silence", node, text, remedy)

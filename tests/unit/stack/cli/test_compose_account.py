@@ -15,7 +15,7 @@ from stack.cli.compose_advice import (
     advice_for_option,
 )
 from stack.cli.root_command import cli as stack
-from stack.cli.suggestions import sentence
+from stack.engine_api.wording import as_sentence
 from stack.version import package_version
 from tests.compat.compose_account import (
     COMMANDS,
@@ -38,7 +38,7 @@ def test_each_command_exists_or_is_refused(cli: Cli) -> None:
     for command in COMMANDS:
         if not our_command(command):
             assert cli(*command.split(), "web", code=2) == ""
-            assert sentence(REFUSED_COMMANDS[command.split()[0]]) in cli.err
+            assert as_sentence(REFUSED_COMMANDS[command.split()[0]]) in cli.err
             assert cli.engine.requests == []
 
 
@@ -56,7 +56,7 @@ def test_each_option_is_declared_or_refused(cli: Cli) -> None:
             value = ["1"] if option.takes_value else []
             last = "web" if option.command else "down"
             assert cli(*option.command.split(), name, *value, last, code=2) == ""
-            assert cli.err.startswith(f"error: No such option '{name}'. {sentence(advice)}")
+            assert cli.err.startswith(f"error: No such option '{name}'. {as_sentence(advice)}")
             assert cli.engine.requests == []
     assert unaccounted == []
 

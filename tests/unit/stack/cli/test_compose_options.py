@@ -268,14 +268,14 @@ def test_logs_selects_a_replica_and_a_span_of_time(cli: Cli) -> None:
     cli(*UP)
     web = cli.engine.tasks[-2:]
     lines = [
-        f"2026-12-29T{hour}:00:00.000000000Z com.docker.swarm.task.id={task['ID']} {hour}/{task['Slot']}\n"
+        f"2099-12-29T{hour}:00:00.000000000Z com.docker.swarm.task.id={task['ID']} {hour}/{task['Slot']}\n"
         for hour in (18, 20)
         for task in web
     ]
     cli.engine.log = b"".join(b"\1\0\0\0" + len(one).to_bytes(4) + one.encode() for one in lines)
-    until = ("logs", "--no-log-prefix", "--until", "2026-12-29T19:00:00Z")
+    until = ("logs", "-f", "--no-log-prefix", "--until", "2099-12-29T19:00:00Z")
     assert cli(*until, "web") == "18/1\n18/2\n"
-    assert cli(*until, "--index", "2", "-f", "web") == "18/2\n"
+    assert cli(*until, "--index", "2", "web") == "18/2\n"
     cli(*until, "--index", "3", "web", code=1)
     cli(*until, "--index", "1", code=2)
     cli("logs", "--until", "2026-13-01", "web", code=2)

@@ -12,7 +12,7 @@ from cluster.features.backups.loss_findings import left_findings
 from cluster.features.backups.restore_steps import FetchImage
 from cluster.locality.homes import homes_of, left_volumes
 from cluster.model.nodes.node import ManagerStatus
-from cluster.model.services.cron import exact_time
+from cluster.model.services.cron import time_text
 from cluster.model.volumes.volume import NodeVolume
 from cluster.model.volumes.volume_recovery import ASIDE_LABEL, UNFENCED, Lease
 from tests.unit.cluster.features.backups.recovery_world import World, database
@@ -55,7 +55,7 @@ async def test_one_finding_tells_of_the_missing_writes_for_as_long_as_they_exist
         return found
 
     away = only_finding()
-    span = f"from {exact_time(taken_at)} to {exact_time(world.clock.now())}"
+    span = f"from {time_text(taken_at)} to {time_text(world.clock.now())}"
     assert away.text.startswith(
         f"writes {span} are missing in data after a failover, and are on a;"
     )

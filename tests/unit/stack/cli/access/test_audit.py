@@ -64,7 +64,7 @@ def test_options_become_the_query(cli: Cli) -> None:
 
 def test_docker_swarm_has_no_audit_log(cli: Cli) -> None:
     cli("audit", code=1)
-    assert "the server does not support audit logs: connect to stackd" in cli.err
+    assert "not supported by Docker Swarm" in cli.err
 
 
 def test_the_table_names_a_user_as_the_history_does(cli: Cli) -> None:

@@ -17,7 +17,7 @@ from tests.unit.stack.cli.command_line import Cli
 def test_a_server_without_a_dashboard_is_reported(cli: Cli) -> None:
     cli.engine.has_page = False
     cli("dashboard", code=1)
-    assert "the server has no dashboard: connect to stackd" in cli.err
+    assert "not supported by Docker Swarm" in cli.err
 
 
 def test_a_port_in_use_is_reported(cli: Cli) -> None:

@@ -21,16 +21,18 @@ def _frame(stream: int, line: str) -> bytes:
 def test_lines_have_task_and_node_and_keep_their_stream(cli: Cli) -> None:
     cli(*DEPLOY)
     task = next(t for t in cli.engine.tasks if t["Slot"] == 2)
-    words = f"Z com.docker.swarm.node.id=node1,com.docker.swarm.task.id={task['ID']}"
+    words = f"com.docker.swarm.node.id=node1,com.docker.swarm.task.id={task['ID']}"
     cli.engine.log = _frame(1, f"{words} out\n") + _frame(2, f"{words} err\n")
-    assert cli("service", "logs", "shop_web") == "shop_web.2@alpha | out\n"
+    assert cli("service", "logs", "-f", "shop_web") == "shop_web.2@alpha | out\n"
     assert cli.err == "shop_web.2@alpha | err\n"
-    assert cli("service", "logs", "--raw", "-n", "5", task["ID"]) == "out\n"
+    assert cli("service", "logs", "-f", "--raw", "-n", "5", task["ID"]) == "out\n"
     assert cli.engine.log_queries[-1]["of"] == f"tasks/{task['ID']}"
     assert cli.engine.log_queries[-1]["tail"] == "5"
-    cli.engine.log = _frame(1, f"2026-01-01T00:00:00.000000000{words} out\n")
-    assert cli("service", "logs", "--raw", "-t", "--since", "10m", "shop_web").endswith("Z out\n")
+    _let_nodes_find(cli, web=[1])
+    shown = cli("service", "logs", "--raw", "-t", "--since", "10m", "shop_web")
+    assert shown == f"{_time(1)} web 1\n"
     assert float(cli.engine.log_queries[-1]["since"]) > 0
+    _let_nodes_find(cli)
     cli("service", "logs", "nosuch", code=1)
     assert cli.err == "error: service or task nosuch not found\n"
     cli("service", "logs", "--since", "soon", "shop_web", code=2)
@@ -41,8 +43,8 @@ def test_lines_of_a_removed_task_have_the_names_of_service_and_node(cli: Cli) ->
     service = next(t for t in cli.engine.tasks if t["Slot"] == 2)["ServiceID"]
     ids = {"node": "node1", "service": service, "task": "8x9nk0nihht3flnr3yeixbgze"}
     words = ",".join(f"com.docker.swarm.{kind}.id={value}" for kind, value in ids.items())
-    cli.engine.log = _frame(1, f"Z {words} out\n")
-    assert cli("service", "logs", "shop_web") == "shop_web.8x9nk0nihht3@alpha | out\n"
+    cli.engine.log = _frame(1, f"{words} out\n")
+    assert cli("service", "logs", "-f", "shop_web") == "shop_web.8x9nk0nihht3@alpha | out\n"
 
 
 def test_parts_of_a_long_line_are_joined(cli: Cli) -> None:
@@ -57,27 +59,22 @@ def test_parts_of_a_long_line_are_joined(cli: Cli) -> None:
 
 @pytest.mark.parametrize("run_bytes", [1, 1 << 20])
 def test_the_lines_of_a_stack_are_in_the_order_of_time(cli: Cli, monkeypatch, run_bytes) -> None:
-    def log(*lines: tuple[int, str, str]) -> bytes:
-        words = "com.docker.swarm.node.id=n,com.docker.swarm.task.id="
-        return b"".join(_frame(1, f"{at}Z {words}{task} {text}") for at, task, text in lines)
-
     monkeypatch.setattr("stack.engine.log_lines._RUN_BYTES", run_bytes)
     cli(*DEPLOY)
-    one, other = cli.engine.services
-    cli.engine.logs = {
-        one: log((5, "new", "d\n"), (4, "new", "e\n"), (1, "old", "a\n"), (3, "old", "c\n")),
-        other: log((2, "db", "long "), (2, "db", "b\n")),
-    }
-    assert cli("logs", "--raw") == "a\nlong b\nc\nd\ne\n", "a clock was set back before e"
+    _let_nodes_find(cli, new=[5, 4], old=[1, 3], db=[2])
+    shown = cli("logs", "--raw").splitlines()
+    assert shown == ["old 1", "db 2", "old 3", "new 5", "new 4"], "a clock was set back at the end"
 
 
 def test_the_installed_program_sorts_a_log_that_does_not_fit_in_memory(cli: Cli) -> None:
     cli(*DEPLOY)
-    words = "com.docker.swarm.node.id=n,com.docker.swarm.task.id="
     padding = "x" * (_RUN_BYTES // 3000)
-    for first, service in enumerate(cli.engine.services):
-        lines = (f"{at:04}Z {words}{service} {at} {padding}\n" for at in range(first, 4000, 2))
-        cli.engine.logs[service] = b"".join(_frame(1, line) for line in lines)
+    parts = [SearchPart(searched=2)]
+    for first, task in enumerate("ab"):
+        source = Source(task_id=task, name=task, service="shop_web", service_id="s")
+        lines = (Line(f"{at:04}Z", 1, f"{at} {padding}\n") for at in range(first, 4000, 2))
+        parts += (SearchPart(source=source, lines=[line]) for line in lines)
+    cli.engine.search = msgspec.json.Encoder().encode_lines(parts)
     command = [Path(sys.executable).with_name("stack"), "-H", cli.host, "logs", "--raw", "shop"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr) == (0, "")
@@ -87,8 +84,8 @@ def test_the_installed_program_sorts_a_log_that_does_not_fit_in_memory(cli: Cli)
 def test_the_log_of_a_terminal_has_no_frames(cli: Cli) -> None:
     Path("docker-compose.yml").write_text("services: {web: {image: i, tty: true}}")
     cli(*DEPLOY)
-    cli.engine.log = b"Z com.docker.swarm.task.id=gone,com.docker.swarm.node.id=n hello\r\n"
-    assert cli("service", "logs", "shop_web") == "gone@n | hello\r\n"
+    cli.engine.log = b"com.docker.swarm.task.id=gone,com.docker.swarm.node.id=n hello\r\n"
+    assert cli("service", "logs", "-f", "shop_web") == "gone@n | hello\r\n"
 
 
 @pytest.mark.parametrize(("is_interrupted", "code"), [(True, 130), (False, 1)])
@@ -121,8 +118,8 @@ def test_control_characters_are_escaped_only_in_the_prefix_of_a_line(cli: Cli) -
     cli(*DEPLOY)
     cli.engine.nodes[0]["Description"]["Hostname"] = "al\x1b[2J\npha"
     words = f"com.docker.swarm.node.id=node1,com.docker.swarm.task.id={cli.engine.tasks[0]['ID']}"
-    cli.engine.log = _frame(1, f"Z {words} \x1b[32mgreen\x1b[0m\n")
-    shown = cli("service", "logs", "shop_web")
+    cli.engine.log = _frame(1, f"{words} \x1b[32mgreen\x1b[0m\n")
+    shown = cli("service", "logs", "-f", "shop_web")
     assert shown.endswith("@al\\u001b[2J pha | \x1b[32mgreen\x1b[0m\n")
 
 
@@ -152,7 +149,6 @@ def _let_nodes_find(cli: Cli, **seconds_by_task: list[int]) -> None:
         source = Source(task_id=task, name=task, service="shop_web", service_id="s")
         lines = [Line(_time(second), 1, f"{task} {second}\n") for second in seconds]
         parts.append(SearchPart(source=source, lines=lines))
-    cli.engine.nodes[0]["Description"]["Features"] = ["kept-logs"]
     cli.engine.search = msgspec.json.Encoder().encode_lines(parts)
 
 
