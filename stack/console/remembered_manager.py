@@ -27,6 +27,7 @@ from stack.engine.own_cluster import (
     saved_context,
 )
 from stack.engine.payloads import Node
+from stack.engine_api.error_codes import ErrorCode
 from stack.errors import EngineError, EngineUnreachable, StackError, Unavailable, UsageError
 from stack.hosts.destination import SSH_LABEL, address_of, parse_destination
 
@@ -76,6 +77,7 @@ class FollowingClient(EngineClient):
         timeout_s = _CONNECT_TIMEOUT_S if len(others) > 1 or first.managers else 0
         failures = []
         answering = []
+        code: ErrorCode = ""
         for url, found in {one.url: one for one in (first, *others)}.items():
             self.endpoint = found._replace(token=first.token, connect_timeout_s=timeout_s)
             try:
@@ -90,12 +92,15 @@ class FollowingClient(EngineClient):
                 if first.managers and is_refused:  # a remote token
                     raise  # all managers would say the same
                 failures.append(one_line(str(error)))
+                code = code or error.code
             self.close()
             self._prefix = ""
         else:
             self.endpoint = answering[0] if answering else first
             if not answering:
-                raise EngineUnreachable("\n".join(dict.fromkeys(failures)))
+                unreachable = EngineUnreachable("\n".join(dict.fromkeys(failures)))
+                unreachable.code = code
+                raise unreachable
         if self.endpoint.url != first.url:
             say(f"warning: {failures[0]}; going on with {self.endpoint.url}", err=True)
 

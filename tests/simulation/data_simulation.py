@@ -25,6 +25,7 @@ from cluster.model.tasks.anonymous_volumes import anonymous_mounts
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.volumes.volume_recovery import ASIDE_LABEL
 from cluster.store.state import ClusterState
+from stack.console.stopped_services import StoppedServices
 from stack.engine_api.backup_policy import ID_CHARACTERS
 from stack.project_files import tracked
 from tests.simulation.data_checkouts import tracked_lines
@@ -111,7 +112,12 @@ class DataSimulation:
         Raises:
             Violation: an invariant does not hold.
         """
-        with self.cluster.running(), patch.object(tracked, "index_of", tracked_lines):
+        with (
+            self.cluster.running(),
+            patch.object(tracked, "index_of", tracked_lines),
+            # The ledger learns what a user has accepted when the command ends, before tasks start.
+            patch.object(StoppedServices, "_wait"),
+        ):
             self._deployments = Deployments(self._scenario, self.cluster, self.user)
             self._file = self._deployments.file
             self._repository = self._deployments.repository
