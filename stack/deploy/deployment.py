@@ -346,8 +346,8 @@ class Deployment:
         """Store the inputs of a deployment that changes nothing, if the stack has other ones."""
         known = remembered_in(shown)
         steps = [*found.steps, *found.removals]
-        inputs = inputs_after(self._described, found.observed, steps, known.inputs)
-        if known.is_kept and inputs not in (None, known.inputs):
+        inputs = inputs_after(self._described, found.observed, steps, known)
+        if "Inputs" in shown and inputs not in (None, known):
             request: Json = {"Lease": lease_token, "Author": author()}
             request["Inputs"] = msgspec.to_builtins(inputs)
             with contextlib.suppress(StackError):  # another deployment, which stores its own
@@ -454,7 +454,7 @@ class Deployment:
             about["Outgoing"] = sorted(outgoing)
         name = self._wanted.name
         if isinstance(self._described, ProjectStack):
-            former = remembered(self._client, name).inputs if found.observed.services else None
+            former = remembered(self._client, name) if found.observed.services else None
             steps = [*found.steps, *found.removals]
             inputs = inputs_after(self._wanted, found.observed, steps, former)
             about["Inputs"] = msgspec.to_builtins(inputs)

@@ -39,8 +39,7 @@ class Verdict(msgspec.Struct, frozen=True):
     """What the managers would refuse, each with its place, and what they would warn of.
 
     `losses` has what the command would have to accept, also those of `project_losses`. `lacks` has
-    the paths and devices that nodes lack. `data_warnings` has what managers of 0.7.0, which have
-    no guard, warn of instead; it is None if the managers were not asked.
+    the paths and devices that nodes lack. With `is_denied`, the caller may not ask the managers.
     """
 
     refusals: tuple[str, ...] = ()
@@ -49,7 +48,7 @@ class Verdict(msgspec.Struct, frozen=True):
     lacks: tuple[Lack, ...] = ()
     holders: Mapping[str, list[str]] = {}  # the local network or plain containers behind a text
     is_tried: bool = False
-    data_warnings: tuple[str, ...] | None = ()
+    is_denied: bool = False
 
     def check(self) -> None:
         """Raise `StackError` if the deployment would be refused."""
@@ -163,7 +162,7 @@ def try_steps(
     request |= named_services(wanted, prune=prune)
     answer = client.try_stack(wanted.name, request, checks_images=logins is not None)
     if answer is None:
-        return Verdict(warnings=(_NOT_ASKED,), losses=tuple(losses), data_warnings=None)
+        return Verdict(warnings=(_NOT_ASKED,), losses=tuple(losses), is_denied=True)
     # The managers name the version of a secret or config, and the files know its plain name.
     names_in_files = {(step.kind, step.name): base_of(step.request) for step in changes}
     # The managers do not know yet that these volumes will be made of a node's data.
@@ -190,5 +189,4 @@ def try_steps(
         lacks=tuple(lacks),
         holders=answer.get("Holders", {}),
         is_tried=True,
-        data_warnings=tuple(answer["DataWarnings"]),
     )

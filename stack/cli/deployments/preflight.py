@@ -27,7 +27,7 @@ class Preflight(msgspec.Struct):
     is_detached: bool  # if so, what nodes lack is only a warning, as a node may join later
     is_dry: bool
     ignored: Collection[str]  # IDs of rules
-    insists: bool = False  # on --protect-data, also where the server has no guard
+    insists: bool = False  # on --protect-data, also if the managers cannot be asked
     shown: set[str] = set()
 
     def __post_init__(self) -> None:
@@ -69,8 +69,11 @@ class Preflight(msgspec.Struct):
         self, client: EngineClient, wanted: StackSpec, steps: Sequence[Step], verdict: Verdict
     ) -> None:
         """Show the warnings about the steps, and fail if nodes lack what tasks need to start."""
-        if self.insists:
-            _check_data(verdict)
+        if self.insists and verdict.is_denied:
+            raise StackError(
+                "--protect-data: the managers cannot check this deployment's data, as that needs"
+                " permission to deploy: leave out --protect-data"
+            )
         # An unchanged stack needs no rules.
         from stack.check.deploy_warnings import deploy_warnings, selinux_warnings
 
@@ -89,19 +92,6 @@ class Preflight(msgspec.Struct):
             error = kind("\n".join(refused))
             error.add_note("nothing was deployed; use --detach to deploy the stack anyway")
             raise error
-
-
-def _check_data(verdict: Verdict) -> None:
-    """Refuse if the managers were not asked, or if those of 0.7.0 warn of a loss."""
-    if verdict.data_warnings is None:
-        raise StackError(
-            "--protect-data: the managers cannot check this deployment's data, as that needs"
-            " permission to deploy: leave out --protect-data"
-        )
-    if verdict.data_warnings:
-        error = StackError("\n".join(verdict.data_warnings))
-        error.add_note("nothing was deployed; if this is intended, leave out --protect-data")
-        raise error
 
 
 def _has_selinux(client: EngineClient) -> bool:

@@ -61,7 +61,7 @@ def _deployed_source(client: EngineClient, stack: str) -> tuple[Source, list[str
         StackError: those files are not here.
     """
     source = chosen_source()
-    inputs = None if source.has_chosen_files else remembered(client, stack).inputs
+    inputs = None if source.has_chosen_files else remembered(client, stack)
     if inputs is None or not inputs.files:
         return source, []
     if inputs.files == own_names(source) and not inputs.env_files:

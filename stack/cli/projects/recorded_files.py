@@ -42,7 +42,7 @@ def inputs_without_override(
     """Return the inputs of a stack if they lack the override that `source` has found by itself."""
     if source.has_chosen_files or not _overrides(file.name for file in source.files):
         return None
-    inputs = remembered(connect(), stack).inputs
+    inputs = remembered(connect(), stack)
     if inputs is None or not inputs.files or _overrides(inputs.files):
         return None
     return inputs

@@ -37,7 +37,7 @@ from stack.deploy.events import WarningEvent
 from stack.deploy.images.image_pulls import pull_job_images
 from stack.deploy.lease import StackLease, author
 from stack.deploy.options import WaitOptions
-from stack.deploy.waiting.converge import converge, mark_now
+from stack.deploy.waiting.converge import Mark, converge, mark_now
 from stack.deploy.waiting.deployment_status import stack_state
 from stack.deploy.waiting.proxy_delivery import specs_of, wait_for_routes
 from stack.deploy.waiting.rollout import RolloutWatch
@@ -246,8 +246,8 @@ def rollback(
             revisions = client.stack_history(stack)
             images = {service["Image"] for one in revisions for service in one["Services"]}
             request["RegistryAuth"] = {image: logins.encoded(image) for image in images}
+        mark: Mark | None = mark_now(client, [service["ID"] for service in earlier_services])
         if plan is None:
-            mark = mark_now(client, [service["ID"] for service in earlier_services])
             response = client.roll_back_stack(stack, request)
             done = RolledBack(response["Services"], response["Warnings"])
         else:

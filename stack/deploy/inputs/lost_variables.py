@@ -42,8 +42,7 @@ def lost_variables(
     `rebuilt` has the running services whose images the deployment may build.
     """
     stack = reading.resolved.name
-    known = remembered(client, stack)
-    comparison = _Comparison(client, reading, steps, known.inputs)
+    comparison = _Comparison(client, reading, steps, remembered(client, stack))
     yield from comparison.of_compose_files(rebuilt)
     yield from comparison.of_service_files()
     yield from comparison.of_forgotten_env_files()

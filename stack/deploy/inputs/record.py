@@ -26,13 +26,6 @@ _REFERENCE: Final = re.compile(r"\$\{?(\w+)")
 _UNNAMED: Final = (STDIN_NAME, "/dev/", "/proc/")
 
 
-class Remembered(NamedTuple):
-    """What a server knows of the inputs of a stack's running revision."""
-
-    is_kept: bool = False  # the managers of 0.7.0 store none
-    inputs: DeploymentInputs | None = None
-
-
 class ServiceFile(NamedTuple):
     """An item of a service's ``env_file``, and the variables that its containers get from it."""
 
@@ -45,19 +38,17 @@ class ServiceFile(NamedTuple):
         return f"ServiceFile({self.name!r})"  # never the values
 
 
-def remembered(client: EngineClient, stack: str) -> Remembered:
-    """Ask the server how a stack was deployed."""
+def remembered(client: EngineClient, stack: str) -> DeploymentInputs | None:
+    """Ask the server how a stack was deployed; None if it does not know."""
     try:
         return remembered_in(client.stack(stack))
     except NotFound:
-        return Remembered()
+        return None
 
 
-def remembered_in(shown: Json) -> Remembered:
+def remembered_in(shown: Json) -> DeploymentInputs | None:
     """Return what the response of `EngineClient.stack` says."""
-    return Remembered(
-        "Inputs" in shown, msgspec.convert(shown.get("Inputs"), DeploymentInputs | None)
-    )
+    return msgspec.convert(shown.get("Inputs"), DeploymentInputs | None)
 
 
 def inputs_after(

@@ -281,7 +281,7 @@ class EngineServer:
             case "GET", ["revisions"]:
                 return []
             case "POST", ["try"]:
-                return {"Refusals": [], "Warnings": [], "DataWarnings": []}
+                return {"Refusals": [], "Warnings": []}
             case "POST", ["lease"]:
                 token = body["Token"]
                 if self.leases.setdefault(stack, token) != token:
