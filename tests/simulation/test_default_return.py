@@ -208,7 +208,8 @@ def test_a_service_that_failed_before_does_not_hide_the_failure_of_the_release(s
 
 def test_a_service_outside_the_files_fails_no_deployment(shop: Shop) -> None:
     shop.deploy(service("old", "missing"), on_failure="stay")
-    assert shop.deploy(service("web", "web:2"), services=("web",)).state == "held"
+    assert shop.deploy(service("web", "web:2"), services=("web", "x" * 999)).state == "held"
+    assert shop.rollout.services == ("web",)
 
 
 def test_a_change_by_hand_in_the_meantime_is_not_undone(shop: Shop) -> None:

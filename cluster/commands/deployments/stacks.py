@@ -450,6 +450,8 @@ def _rollout(
             secrets=(*before.made_secrets, *made.secrets),
             configs=(*before.made_configs, *made.configs),
         )
+    # Other names would only take room that no quota of a token counts.
+    own = sorted(service.spec.name for service in services_of_stack(tx.state, name))
     return Rollout(
         revision=stack.revision,
         former=former,
@@ -463,8 +465,8 @@ def _rollout(
         surplus_services=surplus.services,
         surplus_networks=surplus.networks,
         on_failure=wanted.watch.on_failure,
-        services=wanted.watch.services,
-        pausing=wanted.watch.pausing,
+        services=tuple(filter(set(wanted.watch.services).__contains__, own)),
+        pausing=tuple(filter(set(wanted.watch.pausing).__contains__, own)),
         failing=failing,
     )
 

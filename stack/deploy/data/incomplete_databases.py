@@ -10,8 +10,8 @@ from collections.abc import Collection
 from stack.deploy.options import WaitOptions
 from stack.deploy.poller import Poller
 from stack.deploy.stopping.service_stops import change_service
-from stack.deploy.waiting.task_status import has_ended
 from stack.deploy.waiting.converge import Notify, converge, mark_now
+from stack.deploy.waiting.task_status import has_ended
 from stack.engine.client import EngineClient
 from stack.engine_api.first_starts import incomplete_data
 from stack.engine_api.losses import Loss, accept_options

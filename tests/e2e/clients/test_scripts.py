@@ -291,8 +291,8 @@ def test_down_and_prune_name_what_was_set_aside_and_their_advice_removes_it(stac
     stack("wait --stable 0 shop")
     stack("backup run shop_data")
     newest = stack("backup ls --format '{{.ID}}' shop_data").lines[0]
-    restored = stack(f"backup restore shop_data --id {newest}")
-    assert b"shop_db" in stack(advised(restored.lines[-1]), None).data
+    stack(f"backup restore shop_data --id {newest}")
+    assert "shop_db running" in stack("status --format '{{.name}} {{.phase}}' shop").lines
     assert "aside" not in stack("down -v --yes web").errors
     assert "aside" not in stack("-p other down -v --yes").errors
     removal = advised(stack("down -v --yes").errors)
