@@ -75,7 +75,7 @@ def test_nodes_have_a_new_image_before_the_first_task_is_replaced(
         file = cluster.compose_file(
             {"services": {"web": lean() | {"image": image(registry, tag)} | more}}
         )
-        options = ("-c", file, "--stable", "0", "--with-registry-auth", "shop")
+        options = ("-c", file, "--stable", "0", "--no-atomic", "--with-registry-auth", "shop")
         cluster.stack("deploy", *options, env={"DOCKER_CONFIG": cluster.docker_config}, code=code)
 
     push(cluster, registry, "checked", "HEALTHCHECK --interval=1h CMD true")
