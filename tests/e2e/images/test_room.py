@@ -119,7 +119,7 @@ def test_other_options_and_a_second_writer_are_refused_or_said(cluster: Cluster)
     assert text in deploy({"device": "new"}, code=1)
     # only the node can fill a template in
     assert "on this node has device 'old' instead of 'h3'" in deploy(
-        {"device": "{{.Node.Hostname}}"}, code=3
+        {"device": "{{.Node.Hostname}}"}, "--no-atomic", code=1
     )
     assert cluster.container_ids("shop_web") == {running.id}
 
