@@ -42,7 +42,7 @@ def test_one_shots_that_ended_well_are_completed(cluster: Cluster) -> None:
     services["bad"] = {**once, "command": "false"}
     cluster.deploy("shop", services, "--no-atomic", *patient, code=1)
     assert health(cluster) == "bad: 0/1 running"
-    assert "rollback" not in cluster.stack("wait", "shop", code=1).stderr, "no update has failed"
+    assert "`stack rollback shop 1`" in cluster.stack("wait", "shop", code=1).stderr
 
 
 def test_a_slow_start_with_a_volume_gets_time_and_says_why_it_waits(
