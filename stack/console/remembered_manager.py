@@ -12,7 +12,7 @@ import os
 from collections.abc import Iterable
 from contextlib import suppress
 from http import HTTPStatus
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from stack.console.manager_hosts import recorded_hosts
 from stack.console.terminal import one_line, say
@@ -27,9 +27,11 @@ from stack.engine.own_cluster import (
     saved_context,
 )
 from stack.engine.payloads import Node
-from stack.engine_api.error_codes import ErrorCode
 from stack.errors import EngineError, EngineUnreachable, StackError, Unavailable, UsageError
 from stack.hosts.destination import SSH_LABEL, address_of, parse_destination
+
+if TYPE_CHECKING:
+    from stack.engine_api.error_codes import ErrorCode
 
 _CONNECT_TIMEOUT_S = 8
 """How long a manager gets to accept the connection if there are others to try."""

@@ -34,7 +34,6 @@ from stack.engine.endpoint import (
 from stack.engine.http_connection import HttpError, Response, exchange
 from stack.engine.transport import TIMEOUT_S, open_socket
 from stack.engine_api.docker_phrases import OUT_OF_SEQUENCE, PAGE_NOT_FOUND
-from stack.engine_api.error_codes import ErrorCode
 from stack.engine_api.losses import NO_CONSENT, loss_from
 from stack.engine_api.releases import BY_WAY_OF_OLDEST, RELEASE_HEADER, is_too_old, too_old
 from stack.errors import (
@@ -52,6 +51,7 @@ from stack.errors import (
 
 if TYPE_CHECKING:
     from stack.engine.raw_stream import RawStream
+    from stack.engine_api.error_codes import ErrorCode
 
 NEWEST_API = (1, 50)
 

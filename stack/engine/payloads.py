@@ -1,8 +1,10 @@
 """The types of the Engine API's JSON, with the members that the client uses."""
 
-from typing import Any, Literal, NotRequired, TypedDict
+from typing import TYPE_CHECKING, Any, Literal, NotRequired, TypedDict
 
-from stack.engine_api.task_reasons import TaskReason
+if TYPE_CHECKING:
+    from stack.engine_api.task_reasons import TaskReason
+
 
 Json = dict[str, Any]
 """A JSON object without a type of its own, such as a service's spec."""

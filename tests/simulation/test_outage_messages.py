@@ -115,5 +115,5 @@ def test_an_update_that_fits_no_node_is_explained_and_is_no_outage(
     assert (
         f"  task shop_web.1: no node can run it: {reason}\n  {next_step}\n"
         f"error: shop_web: no suitable node ({reason})\n"
-    ) in shop.deploy(web={"deploy": deploy}, code=4)
+    ) in shop.deploy("--no-atomic", web={"deploy": deploy}, code=4)
     assert f"shop_web is not updated. {next_step}" in shop.stack("status", "shop")

@@ -253,7 +253,7 @@ def test_an_edit_is_not_promised_while_the_node_of_its_data_is_away(shop: Shop) 
     shop.container_writes("shop_dir-conf", {"state.json": "made"})
     shop.cluster.cut(host)
     shop.write({"conf/app.conf": "two"})
-    assert "changes in ./conf may not arrive" in shop.deploy(code=None)
+    assert "changes in ./conf may not arrive" in shop.deploy("--no-atomic", code=None)
     host.is_connected = True
     host.wake.set()
     shop.cluster.run_for(5)

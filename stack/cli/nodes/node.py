@@ -16,7 +16,6 @@ from stack.console.duration_type import TASKS_TIMEOUT_S, seconds_option
 from stack.console.option_groups import repeated_option
 from stack.console.output.listings import show_tasks
 from stack.console.output.tables import Listing, list_options, object_format_option, show_objects
-from stack.console.stopped_services import StoppedServices
 from stack.console.terminal import say
 from stack.deploy.draining.drain_trial import try_drain, wait_for_moves
 from stack.deploy.draining.node_data import data_on
@@ -287,6 +286,8 @@ def drain(
     """
     found = [_find(client, name) for name in names]
     report = partial(say, err=True)  # scripts read the names of the nodes from standard output
+    from stack.console.stopped_services import StoppedServices  # a listing does not need it
+
     stopped = StoppedServices(client)
     tasks = client.tasks({"node": [one["ID"] for one in found]})
     leaving = {task["ServiceID"] for task in tasks if not has_ended(task)}

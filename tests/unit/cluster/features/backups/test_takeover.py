@@ -77,7 +77,8 @@ async def test_only_a_caller_without_a_token_gets_the_steps(
         raise error
 
     monkeypatch.setattr(local_node, "ensure_current", no_leader)
-    assert await manager("GET", "/services") == (503, {"message": "No leader. Take over"})
+    shown = {"message": "No leader. Take over", "Code": "may-take-over"}
+    assert await manager("GET", "/services") == (503, shown)
     headers = {"Authorization": "Bearer any"}
     async with manager.session.get("http://d/services", headers=headers) as answer:
         assert await answer.json() == {"message": "No leader."}
