@@ -10,6 +10,7 @@ from cluster.model.services.service import GlobalJobMode, ReplicatedJobMode
 from cluster.model.tasks.task_state import TaskState
 from stack.deploy.events import line_of
 from stack.deploy.waiting.converge import event_of
+from stack.engine_api.proxy import SERVICE as PROXY
 from tests.unit.cluster.conditions.stored_services import (
     BEGAN_S,
     COMPLETE,
@@ -101,3 +102,8 @@ def test_a_service_is_given_up_if_no_task_is_tried_again_soon(objects, is_given_
 def test_a_renamed_service_is_said_to_lack_the_port_of_its_predecessor() -> None:
     reason = condition(service(RUNNING, ingress_ports=[8080])).reason
     assert reason.summary.startswith("gets port 8080 when --prune")
+
+
+def test_a_waiting_proxy_is_not_said_to_need_prune() -> None:
+    reason = condition(service(RUNNING, name=PROXY, ingress_ports=[80])).reason
+    assert reason.summary.startswith("gets port 80 when no other service publishes it")

@@ -3,6 +3,7 @@
 from pathlib import Path
 
 from cluster.orchestrator.dependencies import unmet_dependencies
+from tests.unit.cluster.api.watched_commands import run_watched
 from tests.unit.stack.cli.image_cluster import Cluster, cluster
 
 __all__ = ["cluster"]
@@ -27,9 +28,9 @@ async def test_no_deps_waits_only_for_dependencies_that_are_deployed(cluster: Cl
     """No task starts in this cluster, so each `up` ends with its timeout."""
     Path("compose.yml").write_text(FILE)
     up = ("up", "-d", "--stable", "0", "--timeout", "0.01", "--no-deps")
-    await cluster.stack(*up, "web", code=5)
+    assert await run_watched(cluster.node, ["-H", cluster.host, *up, "web"]) == 5
     assert awaited(cluster) == []
-    await cluster.stack(*up, "cache", "web", code=5)
+    assert await run_watched(cluster.node, ["-H", cluster.host, *up, "cache", "web"]) == 5
     assert awaited(cluster) == ["shop_cache to start"]
 
 
