@@ -18,4 +18,4 @@ def test_a_release_names_the_old_container_that_it_has_killed_last(cluster: Clus
     assert release("second").count("stop_grace_period") == 1
     assert "killed" not in release("second")
     assert "(killed after 3 s)" in cluster.stack("service", "ps", "shop_web").stdout
-    wait_for("the last line", lambda: "killed" in cluster.stack("logs", "shop_web").stdout)
+    wait_for("the last line", lambda: "killed" in cluster.stack("logs", "shop_web").stderr)
