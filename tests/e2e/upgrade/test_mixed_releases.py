@@ -93,7 +93,7 @@ def test_the_reached_release_waits_for_all_nodes_and_falls_only_with_a_manager(
 
     release = release_of(VERSION)
     content = {"services": {"web": {**lean(placement=on(3)), "command": ["sh", "-c", STAY]}}}
-    cluster.stack("deploy", "-c", cluster.compose_file(content), *AT_ONCE, "shop")
+    old_stack(cluster, "deploy", "-c", cluster.compose_file(content), *AT_ONCE, "shop")
     containers = cluster.containers()
     for host in (MANAGER, 2):
         upgrade(cluster, host)

@@ -81,4 +81,4 @@ async def test_only_a_caller_without_a_token_gets_the_steps(
     assert await manager("GET", "/services") == (503, shown)
     headers = {"Authorization": "Bearer any"}
     async with manager.session.get("http://d/services", headers=headers) as answer:
-        assert await answer.json() == {"message": "No leader."}
+        assert await answer.json() == {"message": "No leader.", "IsCutOff": True}
