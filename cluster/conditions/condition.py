@@ -375,7 +375,7 @@ def _warnings(state: ClusterState, progress: Progress) -> tuple[str, ...]:
         runs = state.tasks.each("service", progress.service.id)
         tasks = sorted(runs, key=lambda task: task.meta.created_at)[-1:]
     newest = {task.place: task for task in tasks}.values()
-    texts = [text for task in newest for text in task.status.warnings]
+    texts = [text for task in newest for text in task.status.all_warnings]
     return tuple(dict.fromkeys((*texts, *_kill_warnings(progress))))
 
 

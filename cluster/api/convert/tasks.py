@@ -124,7 +124,7 @@ def explanation_json(status: TaskStatus) -> dict[str, Any]:
 
 def _status(status: TaskStatus) -> dict[str, Any]:
     shown: dict[str, Any] = {"Timestamp": rfc3339(status.timestamp), "State": status.state.spelled}
-    warnings = [*status.warnings, *map(str, status.unsafe_databases)]
+    warnings = status.all_warnings
     shown |= kept(Message=status.message, Err=status.error, Warnings=warnings)
     if status.reason:
         shown |= explanation_json(status)

@@ -115,6 +115,11 @@ class TaskStatus(ObjectStruct, frozen=True, kw_only=True, gc=False):
     port_wait_ns: int = 0  # how long it had waited only for its ports, if it has ended meanwhile
     killed_after_ns: int = 0  # its grace period, if its container had to be killed after that
 
+    @property
+    def all_warnings(self) -> list[str]:
+        """Its warnings, and one for each database that can lose rows."""
+        return [*self.warnings, *map(str, self.unsafe_databases)]
+
     def with_error(self, error: TaskError) -> Self:
         """Return the status with another error, or with `NO_ERROR`."""
         return replace(
