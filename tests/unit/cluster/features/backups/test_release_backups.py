@@ -83,6 +83,8 @@ async def test_a_large_volume_holds_up_one_release_briefly_and_spoils_no_other_b
     site: DefaultSite, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     attempts = stall(site, monkeypatch, "logs")
+    # The small volume must be copied in that time, also on a machine that is busy.
+    monkeypatch.setattr(release_backups, "ATTEMPT_S", 10.0)
     for _ in range(2):
         await site.back_up_for_release()
         [warning] = site.warnings
