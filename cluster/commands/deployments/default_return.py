@@ -63,7 +63,7 @@ def is_due(state: ClusterState, name: str, rollout: Rollout, failure: Failure) -
     failed = (service for service in services if service.spec.name in culprits)
     if any(_has_failure_action(service, rollout) for service in failed):
         return False
-    # Whoever has changed a service since then has taken over, and would lose that change.
+    # A user who has changed a service since then has taken over, and would lose that change.
     deployed = _specs_of(state, name, rollout.revision)
     own = (service for service in services if not is_rollback(service.update_status))
     return all(service.lasting_spec == deployed.get(service.spec.name) for service in own)
