@@ -1,18 +1,17 @@
-"""Structured logging to standard error: colored on a terminal, logfmt otherwise.
+"""The daemons' logger of `logging`, and its formatter: colored on a terminal, logfmt otherwise.
 
 An event is a constant phrase, with the facts as fields: `log.info("task assigned", task=id,
-node=node)`. The format is structlog's, which is not used because it takes 0.1 s to import.
+node=node)`. The lines go to standard error.
 """
 
 import datetime
+import logging
 import sys
-import threading
-import traceback
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping, MutableMapping
 from contextlib import contextmanager
-from typing import Final, TextIO
+from typing import Any, Final, TextIO, override
 
-LEVELS: Final[Mapping[str, int]] = {"debug": 10, "info": 20, "warning": 30, "error": 40}
+LEVELS: Final = ("debug", "info", "warning", "error")
 """The levels, most verbose first."""
 
 EVENT_WIDTH = 30
@@ -22,74 +21,35 @@ _DIM = "\x1b[2m"
 _RED, _GREEN, _YELLOW, _MAGENTA, _CYAN = (f"\x1b[{number}m" for number in (31, 32, 33, 35, 36))
 _LEVEL_COLOURS = {"debug": _GREEN, "info": _GREEN, "warning": _YELLOW, "error": _RED}
 
-Sink = Callable[[str, str, Mapping[str, object]], None]
-"""Receives the level, the event and its fields."""
 
+class Log(logging.LoggerAdapter[logging.Logger]):
+    """Puts the keyword arguments of a call, except `exc_info`, into the record's `fields`."""
 
-class Log:
-    """A logger; all modules share `log`.
-
-    Attributes:
-        level: events below this level are dropped.
-        sink: writes the events.
-    """
-
-    def __init__(self) -> None:
-        """Log all events to standard error, until `configure_logging` changes that."""
-        self.level = LEVELS["debug"]
-        self.sink: Sink = write_to(None)
-
-    def debug(self, event: str, **fields: object) -> None:
-        """Log an event that only helps with debugging."""
-        self._emit("debug", event, fields)
-
-    def info(self, event: str, **fields: object) -> None:
-        """Log a decision, or a change that a user can see."""
-        self._emit("info", event, fields)
-
-    def warning(self, event: str, **fields: object) -> None:
-        """Log a problem that resolves itself."""
-        self._emit("warning", event, fields)
+    @override
+    def process(self, msg: str, kwargs: MutableMapping[str, Any]) -> tuple[str, dict[str, Any]]:
+        return msg, {"exc_info": kwargs.pop("exc_info", None), "extra": {"fields": kwargs}}
 
     @contextmanager
-    def warning_on(self, *kinds: type[Exception], event: str, **fields: object) -> Iterator[None]:
+    def warning_on(self, *kinds: type[Exception], event: str, **fields: Any) -> Iterator[None]:
         """Suppress errors of some kinds, and log them as a warning with the field `error`."""
         try:
             yield
         except kinds as error:
             self.warning(event, **fields, error=str(error))
 
-    def error(self, event: str, **fields: object) -> None:
-        """Log a problem that needs a person; `exc_info` adds an exception with its traceback."""
-        error = fields.pop("exc_info", None)
-        if isinstance(error, BaseException):
-            fields["exception"] = "".join(traceback.format_exception(error)).removesuffix("\n")
-        self._emit("error", event, fields)
 
-    def exception(self, event: str, **fields: object) -> None:
-        """Log an error with the exception that is being handled."""
-        self.error(event, exc_info=sys.exception(), **fields)
+class EventFormatter(logging.Formatter):
+    """Makes the line of a record of `Log`; a traceback becomes the field `exception`."""
 
-    def _emit(self, level: str, event: str, fields: Mapping[str, object]) -> None:
-        if LEVELS[level] >= self.level:
-            self.sink(level, event, fields)
-
-
-def write_to(stream: TextIO | None) -> Sink:
-    """Return a sink that writes to a stream; None is the current standard error at each event."""
-    lock = threading.Lock()
-
-    def write(level: str, event: str, fields: Mapping[str, object]) -> None:
-        out = stream or sys.stderr
-        now = datetime.datetime.now(datetime.UTC)  # noqa: TID251 - no decision depends on it
-        timestamp = now.isoformat().replace("+00:00", "Z")
-        form = terminal_line if out.isatty() else logfmt_line
-        line = form(timestamp, level, event, fields)
-        with lock:
-            out.write(line + "\n")
-            out.flush()
-
-    return write
+    @override
+    def format(self, record: logging.LogRecord) -> str:
+        fields = dict(vars(record)["fields"])
+        if record.exc_info:
+            fields["exception"] = self.formatException(record.exc_info)
+        created = datetime.datetime.fromtimestamp(record.created, datetime.UTC)
+        timestamp = created.isoformat().replace("+00:00", "Z")
+        form = terminal_line if sys.stderr.isatty() else logfmt_line
+        return form(timestamp, record.levelname.lower(), record.getMessage(), fields)
 
 
 def logfmt_line(timestamp: str, level: str, event: str, fields: Mapping[str, object]) -> str:
@@ -137,10 +97,20 @@ def _readable(value: object) -> str:
     return str(value) if is_plain else repr(value)
 
 
-log: Final = Log()
+class _StandardErrorHandler(logging.StreamHandler[TextIO]):
+    """Follows `sys.stderr` when that is redirected after this module was imported."""
+
+    @override
+    def emit(self, record: logging.LogRecord) -> None:
+        self.stream = sys.stderr
+        super().emit(record)
 
 
-def configure_logging(level: str) -> None:
-    """Log events of at least this level (one of `LEVELS`) to the current standard error."""
-    log.level = LEVELS[level]
-    log.sink = write_to(sys.stderr)
+_handler: Final = _StandardErrorHandler()
+_handler.setFormatter(EventFormatter())
+
+# Not the root logger, as libraries log whole requests with their credentials at the level debug.
+log: Final = Log(logging.getLogger("stackyard"))
+log.logger.addHandler(_handler)
+log.logger.propagate = False
+log.setLevel(logging.DEBUG)  # until a daemon has read its options

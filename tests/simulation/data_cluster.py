@@ -10,6 +10,7 @@ import functools
 import gc
 import hashlib
 import io
+import logging
 import math
 import os
 import tempfile
@@ -61,7 +62,6 @@ from cluster.model.units import Timestamp
 from cluster.model.volumes import volume_recovery
 from cluster.rpc.messages import SessionRequest, TaskStatusUpdate
 from cluster.runtime.extension_point import ExtensionPoint
-from cluster.runtime.log import LEVELS, log
 from cluster.store.migrations import migrate
 from cluster.store.state import ClusterState
 from stack.cli.main import run
@@ -83,6 +83,7 @@ from tests.simulation.data_hosts import Host
 from tests.simulation.data_ledger import Content, Ledger
 from tests.simulation.data_programs import Writer
 from tests.simulation.data_requests import STEP_S, HostRequests
+from tests.support.captured_logs import Event, diverted_logs
 from tests.support.memory_store import MemoryStore
 from tests.support.virtual_time import VirtualClock
 from tools.support.builders import make_node
@@ -169,6 +170,7 @@ class DataCluster:
             for owner, name, value in self._stand_ins():
                 stack.callback(setattr, owner, name, getattr(owner, name))
                 setattr(owner, name, value)
+            stack.enter_context(diverted_logs(self._note_logged, logging.ERROR))
             stack.callback(gc.set_threshold, *gc.get_threshold())
             gc.set_threshold(100_000)
             stack.callback(self._close)
@@ -200,8 +202,6 @@ class DataCluster:
             (recovery, "LOOK_S", 2 * POLL_S),
             (runs, "LOOK_EVERY_S", 2 * POLL_S),
             (transfers, "_PAUSE_S", POLL_S / 4),
-            (log, "level", LEVELS["error"]),
-            (log, "sink", self._note_logged),
         )
 
     def writer(self, line: bytes) -> Writer:
@@ -342,8 +342,9 @@ class DataCluster:
         if error is not None and not isinstance(error, NotLeader):
             self.errors.append(error)
 
-    def _note_logged(self, level: str, event: str, fields: Mapping[str, object]) -> None:
-        self.errors.append(AssertionError(f"{level}: {event}: {fields.get('exception', fields)}"))
+    def _note_logged(self, logged: Event) -> None:
+        details = logged.get("exception", logged)
+        self.errors.append(AssertionError(f"{logged['level']}: {logged['event']}: {details}"))
 
     def _close(self) -> None:
         self.lose_leader()

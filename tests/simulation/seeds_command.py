@@ -53,8 +53,8 @@ SILENT = logging.CRITICAL
 
 def run(seed: int, family: str, steps: int, hours: float) -> tuple[str, Counter[str]]:
     """Return the line of a seed that fails, "" when it is clean, and what happened in a group."""
-    logging.disable()
-    log.level = SILENT
+    logging.getLogger().setLevel(SILENT)  # `logging.disable` would hide errors from simulations
+    log.setLevel(SILENT)
     seen: Counter[str] = Counter()
     try:
         match family:

@@ -1,22 +1,38 @@
 """Captures log events in tests."""
 
 import contextlib
-from collections.abc import Iterator, Mapping
+import logging
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from cluster.runtime.log import log
 
+type Event = Mapping[str, Any]
+"""The fields of an event, with `event`, `level` and, if it has a traceback, `exception`."""
+
 
 @contextlib.contextmanager
-def captured_logs() -> Iterator[list[Mapping[str, Any]]]:
-    """Yield a list of the events logged in the context: their fields, `event` and `level`."""
-    events: list[Mapping[str, Any]] = []
-
-    def capture(level: str, event: str, fields: Mapping[str, object]) -> None:
-        events.append({**fields, "event": event, "level": level})
-
-    before, log.sink = log.sink, capture
-    try:
+def captured_logs() -> Iterator[list[Event]]:
+    """Yield a list of the events logged in the context."""
+    events: list[Event] = []
+    with diverted_logs(events.append):
         yield events
-    finally:
-        log.sink = before
+
+
+@contextlib.contextmanager
+def diverted_logs(receive: Callable[[Event], None], level: int = logging.DEBUG) -> Iterator[None]:
+    """Give the events from a level on to `receive`, and print none."""
+
+    class Receiver(logging.Handler):
+        def emit(self, record: logging.LogRecord) -> None:
+            event = {**record.fields, "event": record.msg, "level": record.levelname.lower()}
+            if record.exc_info:
+                event["exception"] = logging.Formatter().formatException(record.exc_info)
+            receive(event)
+
+    with contextlib.ExitStack() as stack:
+        stack.callback(setattr, log.logger, "handlers", log.logger.handlers)
+        stack.callback(log.setLevel, log.logger.level)
+        log.logger.handlers = [Receiver()]
+        log.setLevel(level)
+        yield

@@ -65,7 +65,7 @@ from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import ManagerAddress, SessionMessage
 from cluster.rpc.settings import SESSION_OPTIONS
 from cluster.runtime.clock import SystemClock
-from cluster.runtime.log import configure_logging
+from cluster.runtime.log import log
 from cluster.store.transaction import ClusterStore
 from tools.bench import idle_usage
 from tools.bench.idle_executor import IdleExecutor
@@ -323,7 +323,7 @@ def main() -> None:
     """Be what the command line says."""
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")  # as the daemon does
     sys.setswitchinterval(SWITCH_INTERVAL_S)
-    configure_logging(os.environ.get("IDLE_LOG_LEVEL", "error"))
+    log.setLevel(os.environ.get("IDLE_LOG_LEVEL", "error").upper())
     raise_file_limit()
     match sys.argv[1:]:
         case ["manager", directory, port]:

@@ -10,7 +10,7 @@ from typing import Final
 
 from cluster.daemon.interpreter.ending import Ending
 from cluster.daemon.interpreter.watchdog import start_watchdog
-from cluster.runtime.log import configure_logging
+from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup
 from cluster.system import libc, systemd
 from cluster.system.locked_code import lock_own_code
@@ -36,7 +36,7 @@ def raise_file_limit() -> None:
 
 def prepare_process(log_level: str) -> None:
     """Make the settings that both daemons have, before any thread has started."""
-    configure_logging(log_level)
+    log.setLevel(log_level.upper())
     systemd.take_variables()
     raise_file_limit()
     # glibc gives each thread its own heap, and what one of them frees is of no use to the others.

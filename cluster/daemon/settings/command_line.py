@@ -20,7 +20,7 @@ DIRECTORY: Final = click.Path(path_type=Path, readable=False, file_okay=False)
 SOCKET: Final = click.Path(path_type=Path, readable=False, dir_okay=False)
 """Types of options; a path that cannot be read fails when it is opened, which says more."""
 
-LOG_LEVEL: Final = click.Choice(list(LEVELS))
+LOG_LEVEL: Final = click.Choice(LEVELS)
 
 
 def option_of(program: str, *names: str, **settings: Any) -> Decorator:

@@ -1,10 +1,12 @@
-"""Log lines are the same as those of structlog, recorded from it."""
+"""The lines of the daemons' log, which people's filters rely on."""
 
-import io
+import os
+import re
+import sys
 
 import pytest
 
-from cluster.runtime.log import Log, log, logfmt_line, terminal_line, write_to
+from cluster.runtime.log import LEVELS, log, logfmt_line, terminal_line
 from tests.support.captured_logs import captured_logs
 
 FIELDS = {
@@ -52,9 +54,7 @@ def test_a_traceback_is_one_line_in_a_pipe_and_several_on_a_terminal() -> None:
     )
 
 
-def test_exceptions_are_logged_with_their_traceback() -> None:
-    log, out = Log(), io.StringIO()
-    log.sink = write_to(out)
+def test_exceptions_are_logged_with_their_traceback(capsys: pytest.CaptureFixture[str]) -> None:
     try:
         raise ValueError("no way")
     except ValueError as error:
@@ -62,28 +62,38 @@ def test_exceptions_are_logged_with_their_traceback() -> None:
         caught = error
     log.error("handled before", exc_info=caught)
     log.error("none", exc_info=None)
-    first, second, third = out.getvalue().splitlines()
+    first, second, third = capsys.readouterr().err.splitlines()
     for line, event in ((first, "handled now"), (second, "handled before")):
         assert f'event="{event}" exception="Traceback (most recent call last):\\n' in line
         assert line.endswith('\\nValueError: no way"')
     assert third.endswith("level=error event=none")
 
 
-def test_events_below_the_level_are_dropped() -> None:
-    log, out = Log(), io.StringIO()
-    log.sink, log.level = write_to(out), 30
-    log.debug("a")
-    log.info("b")
-    log.warning("c")
-    assert out.getvalue().endswith("level=warning event=c\n")
-    assert out.getvalue().count("\n") == 1
+@pytest.mark.parametrize("level", LEVELS)
+def test_events_below_the_level_are_dropped(level: str) -> None:
+    with captured_logs() as events:
+        log.setLevel(level.upper())
+        for name in LEVELS:
+            getattr(log, name)("happened")
+    assert tuple(event["level"] for event in events) == LEVELS[LEVELS.index(level) :]
 
 
-def test_events_go_to_the_current_standard_error(capsys: pytest.CaptureFixture[str]) -> None:
-    Log().info("hello")
+def test_an_event_is_one_line_on_standard_error(capsys: pytest.CaptureFixture[str]) -> None:
+    """A record of `logging` has members with the names of these fields."""
+    log.info("100% done", name="web", args="%s", process=7, message="hello")
     output = capsys.readouterr()
-    assert "event=hello" in output.err
+    timestamp, rest = output.err.split(" ", 1)
+    assert re.fullmatch(r"timestamp=\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{6})?Z", timestamp)
+    assert rest == 'level=info event="100% done" name=web args=%s process=7 message=hello\n'
     assert output.out == ""
+
+
+def test_a_terminal_is_recognized(monkeypatch: pytest.MonkeyPatch) -> None:
+    screen, terminal = os.openpty()
+    with os.fdopen(screen, "rb", buffering=0) as shown, os.fdopen(terminal, "w") as stream:
+        monkeypatch.setattr(sys, "stderr", stream)
+        log.warning("away")
+        assert b"[\x1b[33m\x1b[1mwarning" in shown.read(1000)
 
 
 def test_events_can_be_captured() -> None:

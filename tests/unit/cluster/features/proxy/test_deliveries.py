@@ -60,7 +60,7 @@ async def manager(
             await shop.node.store().update(orchestrate)
             await asyncio.sleep(0.05)
 
-    monkeypatch.setattr(log, "sink", lambda *_: None)  # the commands' output has the same stream
+    monkeypatch.setattr(log.logger, "disabled", True)  # the commands' output has the same stream
     monkeypatch.setattr("cluster.features.proxy.routes._DELIVERY_WAIT_S", 0.05)
     monkeypatch.setattr("cluster.features.proxy.leader._LONGEST_PAUSE_S", 0.05)
     Path("users").write_text("ann:secret")
