@@ -9,7 +9,7 @@ from cluster.model.abort_flag import abort_if_asked
 from cluster.model.services.secrets_configs import ConfigSpec, SecretSpec
 from cluster.rules.problem import Problem, of_error, unplaced
 from stack.engine_api.project_files import ARCHIVE_LABEL, MOST_BYTES, unpack
-from stack.engine_api.text_files import SAVE_AS_UTF_8, is_wide
+from stack.engine_api.text_files import SAVE_AS_UTF_8
 
 _MAX_NAME_LENGTH: Final = 255
 _LIMITS_BYTES: Final = {"secret": 512_000, "config": 1_024_000}
@@ -43,7 +43,7 @@ def secret_or_config_problems(spec: SecretSpec | ConfigSpec) -> Iterator[Problem
         yield Problem("Data", f"is {'too long' if spec.data else 'empty'}: {text}", message=text)
         return
     templating = spec.templating.name if spec.templating is not None else ""
-    if templating == _TEMPLATING and is_wide(spec.data) and _WIDE_ACTION in spec.data:
+    if templating == _TEMPLATING and _WIDE_ACTION in spec.data:
         yield Problem("Data", f"is a template in UTF-16, which is not filled in: {SAVE_AS_UTF_8}")
     elif templating == _TEMPLATING:
         from cluster.model.tasks.task_templates import (

@@ -19,15 +19,14 @@ from stack.compose.interpolation import (
     limited,
 )
 from stack.compose.tree import Mark, Notice
-from stack.engine_api.text_files import SAVE_AS_UTF_8
+from stack.engine_api.text_files import NOT_UTF_8
 from stack.errors import ComposeError
 
 _START = re.compile(r"^[ \t]*([^# \t\n])", re.MULTILINE)  # of a line that is no comment
 _KEY = re.compile(r"[ \t]*(?:export[ \t]+)?(?P<key>[\w.\-\[\]]+)[ \t]*(?P<sign>[=:]?)[ \t]*")
 # "*+" saves memory
 _QUOTED = re.compile(r""" "(?:[^"\\]|\\.)*+" | '(?:[^'\\]|\\.)*+' """, re.DOTALL | re.VERBOSE)
-_STRAY_BYTE = re.compile(r"[\udc80-\udcff]")
-_NOT_UTF_8 = f"not valid UTF-8: {SAVE_AS_UTF_8}"
+_STRAY_BYTE = re.compile(r"[\0\udc80-\udcff]")  # UTF-16 has a null byte beside each letter
 _ESCAPES = {
     "a": "\a",
     "b": "\b",
@@ -60,6 +59,11 @@ class BadValue(Exception):
     """A value that is not UTF-8, lacks its closing quote, or has text after that."""
 
 
+def decode_env_text(content: bytes) -> str:
+    """Return a file's text without a byte order mark; the parsers judge its stray bytes."""
+    return content.decode("utf-8-sig", "surrogateescape")
+
+
 def read_env_text(
     text: str,
     file: str,
@@ -81,7 +85,7 @@ def read_env_text(
     Raises:
         ComposeError: a line is not ``KEY=value``, or text follows a closing quote.
     """
-    text = text.removeprefix("\ufeff").replace("\r\n", "\n")
+    text = text.replace("\r\n", "\n")
     doubts: _Doubts = []
     values: dict[str, str] = {}
     first = environment.get if isinstance(environment, Mapping) else environment
@@ -116,12 +120,12 @@ def read_raw_env_text(text: str, file: str, lookup: Lookup) -> dict[str, str]:
         ComposeError: a line has no key, or whitespace in it.
     """
     values: dict[str, str] = {}
-    for number, raw in enumerate(text.removeprefix("\ufeff").splitlines(), 1):
+    for number, raw in enumerate(text.splitlines(), 1):
         line = raw.lstrip()
         if not line or line.startswith("#"):
             continue
         if _STRAY_BYTE.search(line):
-            raise ComposeError(f"{file}:{number}: {_NOT_UTF_8}")
+            raise ComposeError(f"{file}:{number}: {NOT_UTF_8}")
         key, sign, value = line.partition("=")
         if not key or any(blank in key for blank in " \t"):
             raise ComposeError(f"{file}:{number}: expected KEY=value")
@@ -145,7 +149,7 @@ def _assignment(
     match = _KEY.match(text, position, end)
     has_sign = match is not None and bool(match["sign"])
     if not has_sign and _STRAY_BYTE.search(text[position:end].partition("#")[0]):
-        raise fail(_NOT_UTF_8)
+        raise fail(NOT_UTF_8)
     if not match:
         raise fail("expected KEY=value")
     key = match["key"]
@@ -210,7 +214,7 @@ def _value(
 def _checked(raw: str) -> str:
     """Refuse a value with a stray byte, as any replacement would change a password."""
     if _STRAY_BYTE.search(raw):
-        raise BadValue(_NOT_UTF_8)
+        raise BadValue(NOT_UTF_8)
     return raw
 
 

@@ -17,7 +17,7 @@ from stack.compose import variables
 from stack.compose.budget import Budget, Size, size_of
 from stack.compose.casts import cast
 from stack.compose.consistency import check_objects, check_services
-from stack.compose.env_file import read_env_text
+from stack.compose.env_file import decode_env_text, read_env_text
 from stack.compose.extends import EXTENDING, Extender, extended_part, with_advice, without_nulls
 from stack.compose.interpolation import Lookup, interpolate_tree, with_unfilled
 from stack.compose.jobs import jobs_among_services, jobs_apart, with_triggers_read
@@ -34,7 +34,6 @@ from stack.compose.paths import BaseDirectory, resolve_paths, with_current_direc
 from stack.compose.short_syntax import expand
 from stack.compose.source import Source
 from stack.compose.structure import check_required, check_structure
-from stack.compose.text_encoding import decode_env_text
 from stack.compose.top_level_keys import looks_like_defaults, without_anchor_holders
 from stack.compose.tree import RESET, Mapping, Mark, Node, Notice, Scalar, Sequence, fail, kind_of
 from stack.compose.yaml_reader import read_yaml
@@ -416,7 +415,7 @@ class _ProjectLoader:
                 if not files:
                     continue
                 raise fail(item.mark, f"{path}.env_file", f"file not found: {file}")
-            text = decode_env_text(content, file)
+            text = decode_env_text(content)
             known = {**values, **outer}
             self._used.spend(Size(values=0, characters=len(text)), item.mark)
             self._used.spend_on_merge(len(known), item.mark)

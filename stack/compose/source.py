@@ -11,8 +11,7 @@ from contextlib import contextmanager
 
 import msgspec
 
-from stack.compose.env_file import read_env_text
-from stack.compose.text_encoding import decode_env_text
+from stack.compose.env_file import decode_env_text, read_env_text
 from stack.compose.tree import Mark, Notice
 from stack.errors import ComposeError, NoComposeFile, reason_of
 from stack.user_files import MAX_FILE_BYTES, is_present, read_if_present
@@ -290,7 +289,7 @@ def _environment(
         content = read_from_disk(name)
         if content is None:
             raise ComposeError(f"{name}: environment file not found")
-        text = decode_env_text(content, name)
+        text = decode_env_text(content)
         known = {**values, **given}
         found = read_env_text(text, name, known, warn=warn)
         values.update(found)

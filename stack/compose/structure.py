@@ -10,8 +10,8 @@ from collections.abc import Iterable
 
 from stack.compose.interpolation import Unfilled
 from stack.compose.keys import ROOT, TEXT, Key
+from stack.compose.odd_blanks import BLANKS, odd_blank
 from stack.compose.own_keys import extension_problem, near_key, refuse_former_keys, usage
-from stack.compose.text_encoding import BLANKS, odd_blank
 from stack.compose.tree import (
     DATE,
     RESET,

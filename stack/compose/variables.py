@@ -4,9 +4,8 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from stack.compose.budget import Budget
-from stack.compose.env_file import read_env_text, read_raw_env_text
+from stack.compose.env_file import decode_env_text, read_env_text, read_raw_env_text
 from stack.compose.interpolation import Lookup
-from stack.compose.text_encoding import decode_env_text
 from stack.compose.tree import Entry, Mapping, Node, Notice, Scalar, Sequence, fail, is_null
 
 _HOOKS: Final = ("pre_start", "post_start", "pre_stop")
@@ -107,7 +106,7 @@ def read_env_files(
             if item.text_at("required") == "false":
                 continue
             raise fail(item.mark, f"{path}.env_file", f"file not found: {file}")
-        text = decode_env_text(content, file)
+        text = decode_env_text(content)
         match item.text_at("format"):
             case "":
                 found = read_env_text(text, file, outer, earlier, warn=warn)
@@ -145,7 +144,7 @@ def read_label_files(
         content = read(file)
         if content is None:
             raise fail(item.mark, f"{path}.label_file", f"file not found: {file}")
-        found = read_env_text(decode_env_text(content, file), file, lookup, warn=warn)
+        found = read_env_text(decode_env_text(content), file, lookup, warn=warn)
         budget.spend_on_variables(found, item.mark)
         labels |= {
             name: Entry(item.mark, Scalar(value, item.mark)) for name, value in found.items()

@@ -9,8 +9,9 @@ import re
 
 from yaml.error import YAMLError
 
-from stack.compose.text_encoding import BLANKS, odd_blank
+from stack.compose.odd_blanks import BLANKS, odd_blank
 from stack.compose.tree import Mark, fail
+from stack.engine_api.text_files import NOT_UTF_8
 from stack.errors import ComposeError
 
 _FORBIDDEN = re.compile("[^\t\n\r\x20-\x7e\x85\xa0-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
@@ -41,6 +42,8 @@ def syntax_error(error: YAMLError, file: str, text: str) -> ComposeError:
     """Return the error to show for one of the parser."""
     if forbidden := _FORBIDDEN.search(text):
         line = text.count("\n", 0, forbidden.start()) + 1
+        if forbidden[0] == "\0":  # as UTF-32 has them, and UTF-16 without a byte order mark
+            return fail(Mark(file, line), "", f"control character U+0000, or {NOT_UTF_8}")
         problem = f"control character U+{ord(forbidden[0]):04X}"
         remedy = "remove it, or write it as an escape in double quotes"
         return fail(Mark(file, line), "", f"{problem}: {remedy}")

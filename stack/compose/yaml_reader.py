@@ -16,9 +16,10 @@ from yaml import nodes
 from yaml.composer import Composer, ComposerError
 from yaml.error import YAMLError
 from yaml.events import AliasEvent
+from yaml.reader import Reader, ReaderError
 
 from stack.compose.budget import MAX_CHARACTERS, Budget, Size
-from stack.compose.text_encoding import BLANKS, decode_text, odd_blank
+from stack.compose.odd_blanks import BLANKS, odd_blank
 from stack.compose.tree import (
     DATE,
     OVERRIDE,
@@ -32,6 +33,7 @@ from stack.compose.tree import (
     Sequence,
     fail,
 )
+from stack.engine_api.text_files import SAVE_AS_UTF_8
 from stack.errors import ComposeError
 
 MAX_EXPANDED_NODES = 60_000
@@ -61,7 +63,7 @@ def read_yaml(text: str | bytes, file: str, budget: Budget | None = None) -> lis
             string, a duplicate key, a recursive anchor, an alias bomb.
     """
     if isinstance(text, bytes):
-        text = decode_text(text, file)
+        text = _decoded(text, file)
     budget = budget or Budget()
     budget.spend(Size(values=0, characters=len(text)), Mark(file))
     try:
@@ -75,6 +77,24 @@ def read_yaml(text: str | bytes, file: str, budget: Budget | None = None) -> lis
         from stack.compose.yaml_errors import syntax_error  # its patterns take time to compile
 
         raise syntax_error(error, file, text) from None
+
+
+def _decoded(content: bytes, file: str) -> str:
+    """Return the text that the library reads in a file, as marks and errors need its lines."""
+    try:
+        text: str = _Decoder(content).prefix(len(content) + 1)
+    except ReaderError as error:
+        line = content[: error.position].decode(error.encoding).count("\n") + 1
+        problem = f"not valid {error.encoding.upper()}: {SAVE_AS_UTF_8}"
+        raise fail(Mark(file, line), "", problem) from None
+    return text.removeprefix("\ufeff").removesuffix("\0")  # the reader marks the end so
+
+
+class _Decoder(Reader):
+    """PyYAML's reader of bytes, which knows byte order marks and UTF-16."""
+
+    def check_printable(self, data: str) -> None:
+        """Leave control characters to the parser, whose errors get a line."""
 
 
 def _documents(loader_type: type[_Loader], text: str, file: str, budget: Budget) -> list[Node]:

@@ -8,7 +8,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO
 
-from stack.engine_api.text_files import SAVE_AS_UTF_8, UnreadableText, as_utf_8, is_wide
+from stack.engine_api.text_files import NOT_UTF_8, file_text
 from stack.errors import UsageError
 
 
@@ -32,30 +32,21 @@ def read_text(path: str, *, is_exact: bool = False) -> str:
     If it `is_exact`, valid UTF-8 is returned as it is, with any byte order mark.
 
     Raises:
-        UsageError: as for `read_bytes`, or the file's encoding is unknown.
+        UsageError: as for `read_bytes`, or the file is not UTF-8.
     """
     return _decoded(read_bytes(path), path, is_exact=is_exact)
 
 
 def read_input_line(*, is_exact: bool = False) -> str:
     """Read a line of standard input as `read_text` reads a file, and return it without its end."""
-    content = sys.stdin.buffer.readline()
-    if is_wide(content):  # the line may have ended within a character
-        content += sys.stdin.buffer.read()
-    line, _, _ = _decoded(content, "standard input", is_exact=is_exact).partition("\n")
-    return line.rstrip("\r")
+    return _decoded(sys.stdin.buffer.readline(), "standard input", is_exact=is_exact).rstrip("\r\n")
 
 
 def _decoded(content: bytes, place: str, *, is_exact: bool) -> str:
-    if is_exact:
-        with suppress(UnicodeDecodeError):
-            return content.decode()
     try:
-        return as_utf_8(content).decode()
-    except UnreadableText as error:
-        raise UsageError(f"{place}: {error}") from None
-    except UnicodeDecodeError:
-        raise UsageError(f"{place}: not valid UTF-8: {SAVE_AS_UTF_8}") from None
+        return content.decode() if is_exact else file_text(content)
+    except ValueError:
+        raise UsageError(f"{place}: {NOT_UTF_8}") from None
 
 
 def write_private(path: str, content: bytes) -> None:

@@ -12,11 +12,10 @@ from contextlib import suppress
 from pathlib import Path, PurePosixPath
 from typing import Final, NamedTuple
 
-from stack.compose.env_file import read_env_text
+from stack.compose.env_file import decode_env_text, read_env_text
 from stack.compose.loader import Loaded
 from stack.compose.resolve import Resolved
 from stack.compose.source import EnvFile, Source
-from stack.compose.text_encoding import decode_env_text
 from stack.compose.tree import Mark, Node
 from stack.compose.types import Service
 from stack.engine_api.host_paths import is_within
@@ -147,7 +146,7 @@ def _as_env_file(file: ValueFile, source: Source) -> EnvFile:
     values = file.variables
     with suppress(ComposeError):
         if file.kind != "mount" or Path(file.path).is_file():  # a mounted pipe is never sent
-            text = decode_env_text(source.read_file(file.path) or b"", file.path)
+            text = decode_env_text(source.read_file(file.path) or b"")
         if values is None:
             values = read_env_text(text, file.path, source.environment, warn=lambda _: None)
     return EnvFile(file.path, text, values or {})

@@ -14,7 +14,7 @@ from collections.abc import Callable, Mapping
 import msgspec
 
 from stack.engine.docker_contexts import config_directory
-from stack.engine_api.text_files import as_utf_8
+from stack.engine_api.text_files import file_text
 from stack.errors import StackError, reason_of
 from stack.user_files import read_if_present
 
@@ -132,8 +132,8 @@ class RegistryLogins:
 
     def _read(self) -> _Config:
         try:
-            content = as_utf_8(read_if_present(self._path) or b"")
-            return msgspec.json.decode(content.strip() or b"{}", type=_Config)
+            text = file_text(read_if_present(self._path) or b"")
+            return msgspec.json.decode(text.strip() or "{}", type=_Config)
         except (OSError, ValueError, RecursionError) as error:
             raise StackError(f"{self._path}: cannot read the file: {reason_of(error)}") from None
 

@@ -7,9 +7,8 @@ from typing import TYPE_CHECKING
 
 from stack.engine.daemon_start import wait_for_daemon
 from stack.engine.endpoint import Endpoint
-from stack.engine_api.text_files import SAVE_AS_UTF_8, is_wide
 from stack.errors import UsageError
-from stack.user_files import is_present, read_required, readable_copy
+from stack.user_files import is_present, readable_copy
 
 if TYPE_CHECKING:  # slow to import, and most connections have no TLS
     import ssl
@@ -88,8 +87,6 @@ def tls_context(endpoint: Endpoint) -> ssl.SSLContext:
         with ExitStack() as copies:
 
             def readable(file: Path) -> str:
-                if is_wide(read_required(str(file))):
-                    raise UsageError(f"{file}: TLS files cannot be UTF-16: {SAVE_AS_UTF_8}")
                 return copies.enter_context(readable_copy(str(file)))
 
             has_authority = is_present(str(authority))
@@ -97,7 +94,8 @@ def tls_context(endpoint: Endpoint) -> ssl.SSLContext:
             if is_present(str(certificate)):
                 context.load_cert_chain(readable(certificate), readable(key))
     except OSError as error:
-        raise UsageError(f"invalid TLS files in {directory}: {error}") from None
+        advice = ": save them as PEM in UTF-8" if isinstance(error, ssl.SSLError) else ""
+        raise UsageError(f"invalid TLS files in {directory}: {error}{advice}") from None
     if not endpoint.verify:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE

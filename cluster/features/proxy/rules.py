@@ -27,15 +27,15 @@ from stack.engine_api.proxy import (
     WILDCARD,
     WILDCARD_DIRECTORY,
 )
-from stack.engine_api.text_files import UnreadableText, as_utf_8
+from stack.engine_api.text_files import login_lines
 
 MAX_LOGINS: Final = 20  # of one domain; each is a file on every replica
 MAX_LOGIN_BYTES: Final = 180  # in Base64, a login must fit into the name of a file
-_MAX_LOGINS_BYTES: Final = 4095  # a longer secret is no list of logins, and is not even parsed
+_MAX_LOGINS_BYTES: Final = 8192  # a longer secret is no list of logins, and is not even parsed
 _WANTED_REPLICAS: Final = 2  # the domains then survive the loss of a node
 _STOPPED: Final = "stopped"  # the target of a route that answers with status 503
 
-_LOGIN: Final = re.compile(rb"[^:]+:(?!\$\w+\$|\{SHA\}).+")
+_LOGIN: Final = re.compile(rb"[^:\0]+:(?!\$\w+\$|\{SHA\})[^\0]+")
 """USER:PASSWORD, where the password does not begin as the hashes of htpasswd do."""
 
 
@@ -99,13 +99,9 @@ def credentials(secret: bytes) -> list[str]:
 
     The result is empty if there are too many lines, or if one is invalid or holds a hash.
     """
-    try:
-        text = as_utf_8(secret)
-    except UnreadableText:
+    if len(secret) > _MAX_LOGINS_BYTES:
         return []
-    if len(text) > _MAX_LOGINS_BYTES:
-        return []
-    lines = [line for line in text.splitlines() if line]
+    lines = [line for line in login_lines(secret) if line]
     if len(lines) > MAX_LOGINS:
         return []
     if not all(len(line) <= MAX_LOGIN_BYTES and _LOGIN.fullmatch(line) for line in lines):

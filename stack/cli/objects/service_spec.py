@@ -14,8 +14,7 @@ from typing import Any
 import click
 import msgspec
 
-from stack.compose.env_file import read_raw_env_text
-from stack.compose.text_encoding import decode_env_text
+from stack.compose.env_file import decode_env_text, read_raw_env_text
 from stack.console.command_context import pass_client, print_warnings
 from stack.console.consent import accept_option
 from stack.console.duration_type import TASKS_TIMEOUT_S, seconds_option
@@ -246,7 +245,7 @@ def create(  # noqa: PLR0913 - one for each option
     spec: Json = {"TaskTemplate": {"ContainerSpec": container}}
     if name:
         spec["Name"] = name
-    texts = ((decode_env_text(read_bytes(file), file), file) for file in env_files)
+    texts = ((decode_env_text(read_bytes(file)), file) for file in env_files)
     files = (read_raw_env_text(text, file, os.environ.get) for text, file in texts)
     variables = [f"{key}={value}" for one in files for key, value in one.items()]
     variables += changes.added.get("env", ())  # later ones win

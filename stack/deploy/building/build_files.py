@@ -16,7 +16,7 @@ from stack.compose.source import read_from_disk
 from stack.deploy.building.dockerfile import dockerfile_path
 from stack.deploy.secrets.hidden_values import hide_more_values
 from stack.deploy.secrets.known_secrets import file_secrets
-from stack.engine_api.text_files import SAVE_AS_UTF_8, is_wide
+from stack.engine_api.text_files import SAVE_AS_UTF_8
 from stack.errors import UsageError
 from stack.user_files import is_pipe
 
@@ -32,7 +32,8 @@ def check_files(build: Build) -> None:
     for path in (one for one in (*dockerfiles, *lists) if one.startswith("/")):
         if path in lists and is_pipe(path):
             raise UsageError(f"{path}: Docker cannot read this from a named pipe: make it a file")
-        if is_wide(read_from_disk(path, is_limited=False) or b""):
+        # Docker takes other bytes that are not UTF-8, as in a comment.
+        if b"\0" in (read_from_disk(path, is_limited=False) or b""):
             raise UsageError(f"{path}: Docker cannot read UTF-16: {SAVE_AS_UTF_8}")
 
 

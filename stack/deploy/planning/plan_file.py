@@ -13,7 +13,7 @@ import msgspec
 
 from stack.deploy.planning.differences import ObjectChange
 from stack.deploy.planning.plan import ObservedStack
-from stack.engine_api.text_files import UnreadableText, as_utf_8
+from stack.engine_api.text_files import file_text
 from stack.errors import StackError, UsageError
 from stack.translate.stack_spec import StackSpec
 
@@ -80,8 +80,8 @@ def read_plan(data: bytes, place: str) -> PlanFile:
         UsageError: it is none, or of another version; `place` names it.
     """
     try:
-        plan = msgspec.json.decode(as_utf_8(data), type=PlanFile)
-    except (msgspec.DecodeError, UnicodeDecodeError, UnreadableText) as error:
+        plan = msgspec.json.decode(file_text(data), type=PlanFile)
+    except (msgspec.DecodeError, ValueError) as error:
         raise UsageError(f"{place}: not a plan from `stack diff -o`: {error}") from None
     if plan.format != _FORMAT:
         raise UsageError(f"{place}: format {plan.format} is of another version: create a new plan")

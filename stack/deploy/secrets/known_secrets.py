@@ -14,7 +14,6 @@ from stack.compose.loader import Loaded
 from stack.compose.source import read_from_disk
 from stack.deploy.secrets.hidden_values import SHORTEST
 from stack.engine_api.redaction import is_secret_name, secrets_in
-from stack.engine_api.text_files import UnreadableText, as_utf_8
 from stack.errors import ComposeError
 
 _WORD: Final = re.compile("[a-z]{1,9}")
@@ -96,9 +95,9 @@ def _of_builds(loaded: Loaded) -> Iterator[bytes]:
 
 def _of_file(content: bytes) -> Iterator[str]:
     """Yield the lines of a secret, as logs are printed by line, and the passwords in them."""
-    with suppress(UnreadableText):
-        content = as_utf_8(content)
-    lines = [line.strip() for line in content.decode(errors="replace").splitlines()]
+    # A secret may have any bytes. A program prints one in UTF-16 without its mark and null bytes.
+    text = content.decode("utf-8-sig", "replace").lstrip("\ufffd").replace("\0", "")
+    lines = [line.strip() for line in text.splitlines()]
     for line in lines:
         setting = _SETTING.fullmatch(line)
         if setting:

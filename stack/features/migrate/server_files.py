@@ -7,9 +7,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import takewhile
 from typing import Final
 
-from stack.compose.env_file import read_env_text
+from stack.compose.env_file import decode_env_text, read_env_text
 from stack.compose.source import EnvFile, Source, SourceFile
-from stack.compose.text_encoding import decode_env_text
 from stack.compose.tree import Notice
 from stack.engine_api.host_paths import is_within, normal_path
 from stack.errors import ComposeError, StackError
@@ -82,7 +81,7 @@ def read_server_files(host: Host, labels: Mapping[str, str], mounted: Iterable[s
     notices: list[Notice] = []
     env_files = []
     for file in named or [SourceFile(default, read(default) or b"")]:
-        text = decode_env_text(file.content, file.name)
+        text = decode_env_text(file.content)
         found = read_env_text(text, file.name, values, warn=notices.append)
         values |= found
         env_files.append(EnvFile(file.name, text, found))

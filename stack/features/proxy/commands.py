@@ -17,7 +17,7 @@ from stack.compose.loader import load
 from stack.compose.source import Source, SourceFile
 from stack.console.command_context import pass_client, print_warnings
 from stack.console.confirmation import confirm, yes_option
-from stack.console.files import read_bytes, read_text
+from stack.console.files import read_text
 from stack.console.image_options import ImageOptions, StackPinning, image_options
 from stack.console.option_groups import option_group
 from stack.console.output.deploy_output import Output, output_option
@@ -43,7 +43,6 @@ from stack.engine_api.proxy import (
     STACK,
     UP_AGAIN,
 )
-from stack.engine_api.text_files import SAVE_AS_UTF_8, is_wide
 from stack.errors import StackError, TimedOut, UsageError
 from stack.features.proxy.certificates import expiry_of, next_attempt_of
 from stack.features.proxy.kept_options import ALL, dropped_values, earlier_options, kept_options
@@ -220,10 +219,8 @@ def _check(options: ProxyOptions) -> None:
 
 
 def _check_files(options: ProxyOptions) -> None:
-    files = (options.ca_root, options.ca_account, options.dns, *options.certificate)
-    for file in filter(None, files):
-        if is_wide(read_bytes(str(file))):  # it is stored as it is
-            raise UsageError(f"{file}: the proxy cannot read UTF-16: {SAVE_AS_UTF_8}")
+    for file in filter(None, (options.ca_root, *options.certificate)):
+        read_text(str(file))  # it is stored as it is, and OpenSSL passes over a part in UTF-16
     if options.ca_account:
         _check_account(str(options.ca_account))
     if options.dns:

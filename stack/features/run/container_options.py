@@ -7,8 +7,7 @@ from collections.abc import Sequence
 import click
 import msgspec
 
-from stack.compose.env_file import read_env_text
-from stack.compose.text_encoding import decode_env_text
+from stack.compose.env_file import decode_env_text, read_env_text
 from stack.console.command_context import pairs, print_warnings
 from stack.console.files import read_bytes
 from stack.console.option_groups import option_group, repeated_option, text_option
@@ -85,7 +84,7 @@ def _read(
         raise UsageError("--service-ports and --publish exclude each other: leave out one")
     variables: dict[str, str] = {}
     for file in env_from_file:
-        text = decode_env_text(read_bytes(file), file)
+        text = decode_env_text(read_bytes(file))
         variables |= read_env_text(text, file, os.environ, warn=lambda one: print_warnings([one]))
     return ContainerOptions(
         entrypoint=entrypoint,

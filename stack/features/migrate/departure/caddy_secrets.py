@@ -11,7 +11,7 @@ from stack.console.command_context import print_warnings
 from stack.console.files import write_private
 from stack.engine.endpoint import DOCKER_SOCKET
 from stack.engine_api import proxy
-from stack.engine_api.text_files import as_utf_8
+from stack.engine_api.text_files import file_text, login_lines
 from stack.errors import StackError
 from stack.features.migrate.departure import domains
 from stack.features.migrate.departure.caddyfile import ACCOUNT_FILES, USER_NAME, Logins
@@ -49,7 +49,7 @@ def split_account(plan: StackPlan) -> None:
     file = Path(plan.directory, domains.secrets_place(plan), proxy.CA_ACCOUNT)
     if not file.exists():
         return
-    if parts := re.fullmatch(proxy.ACCOUNT_LINE, as_utf_8(file.read_bytes()).decode(), re.ASCII):
+    if parts := re.fullmatch(proxy.ACCOUNT_LINE, file_text(file.read_bytes()), re.ASCII):
         for key, name in ACCOUNT_FILES.items():
             write_private(str(file.with_name(name)), parts[key].encode())
         file.unlink()
@@ -58,7 +58,7 @@ def split_account(plan: StackPlan) -> None:
 def _logins_in(file: Path) -> Iterator[tuple[str, bytes]]:
     """Yield the users and passwords that Caddy can check, and warn of the others."""
     users = set()
-    for number, line in enumerate(as_utf_8(file.read_bytes()).splitlines(), 1):
+    for number, line in enumerate(login_lines(file.read_bytes()), 1):
         name, _, password = line.partition(b":")
         user = name.decode(errors="replace")
         if not password:

@@ -26,7 +26,7 @@ def read(
     [
         ("A=1\nB = two words \n", {"A": "1", "B": "two words"}),
         ("# c\n\nexport A=1 # c\nB=a#b\n", {"A": "1", "B": "a#b"}),
-        ("\ufeffA=1\r\nB=2\r\n", {"A": "1", "B": "2"}),
+        ("A=1\r\nB=2\r\n", {"A": "1", "B": "2"}),
         ("A: 1\nB=\n", {"A": "1", "B": ""}),
         ("A='$X \\n # c' # rest\n", {"A": "$X \\n # c"}),
         ('A="l1\nl2\\t\\"q\\" \\$X"# rest\nB=2', {"A": 'l1\nl2\t"q" $X', "B": "2"}),

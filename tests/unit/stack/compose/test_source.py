@@ -281,9 +281,9 @@ def test_profiles_that_leave_no_service_are_named() -> None:
         load(source, "", ("ful",))
 
 
-def test_an_env_file_may_be_utf_16(tmp_path: Path) -> None:
+def test_an_env_file_may_have_a_byte_order_mark(tmp_path: Path) -> None:
     (tmp_path / "c.yml").write_text("")
-    (tmp_path / ".env").write_bytes("\ufeffA=ü\r\nB=2\r\n".encode("utf-16-le"))
+    (tmp_path / ".env").write_bytes("\ufeffA=ü\r\nB=2\r\n".encode())
     assert given(read_source((str(tmp_path / "c.yml"),), {})) == {"A": "ü", "B": "2"}
     (tmp_path / ".env").write_bytes(b"A=1\nB=\xfc\n")
     with pytest.raises(ComposeError, match=r"\.env:2: B: not valid UTF-8: save the file as UTF-8"):

@@ -67,9 +67,25 @@ def test_a_redefined_anchor_applies_to_later_aliases() -> None:
     }  # fmt: skip
 
 
-def test_utf_16_is_accepted() -> None:
-    (document,) = read_yaml("\ufeffa: ü\r\n".encode("utf-16-le"), "f.yml")
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
+def test_a_byte_order_mark_names_the_encoding(encoding: str) -> None:
+    (document,) = read_yaml("\ufeffa: ü\r\n".encode(encoding), "f.yml")
     assert to_plain(document) == {"a": "ü"}
+    with pytest.raises(ComposeError, match=r"f.yml:2:4: .* in quotes, as it begins with @"):
+        read_yaml("\ufeffa: \u010a\r\nb: @c\r\n".encode(encoding), "f.yml")
+
+
+@pytest.mark.parametrize(
+    ("content", "message"),
+    [
+        ("a: 1".encode("utf-16-le"), "f.yml:1: .* not as UTF-16"),
+        ("a: 1".encode("utf-32"), "f.yml:1: .* save the file as UTF-8"),
+        ("\ufeffa: \u010a\nb: 1".encode("utf-16-le")[:-1], "f.yml:2: not valid UTF-16-LE: save"),
+    ],
+)
+def test_other_encodings_are_refused_with_the_cause(content: bytes, message: str) -> None:
+    with pytest.raises(ComposeError, match=message):
+        read_yaml(content, "f.yml")
 
 
 def test_aliases_keep_the_lines_of_their_anchor() -> None:
