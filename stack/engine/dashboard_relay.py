@@ -17,6 +17,7 @@ Responses are forwarded as they arrive, so that events and logs can be followed.
 """
 
 import hmac
+import html
 import json
 import os
 import secrets
@@ -61,6 +62,17 @@ _DROPPED_HEADERS: Final = (
     "transfer-encoding",
 )
 _JSON: Final = {"Content-Type": "application/json", "Cache-Control": "no-store"}
+_HTML: Final = {
+    "Content-Type": "text/html; charset=utf-8",
+    "Cache-Control": "no-store",
+    "Referrer-Policy": "no-referrer",
+    "Content-Security-Policy": "default-src 'none'; frame-ancestors 'none'",
+}
+_REFUSAL: Final = """<!doctype html>
+<html lang="en"><meta charset="utf-8"><meta name="color-scheme" content="light dark">
+<meta name="viewport" content="width=device-width, initial-scale=1">
+<title>Stackyard</title><h1>The dashboard cannot be opened</h1><p>{message}</p>
+"""
 _ENTRANCE: Final = """<!doctype html>
 <meta charset="utf-8"><meta http-equiv="refresh" content="0;url=/ui/">
 <title>Stackyard</title><p><a href="/ui/">Open the dashboard</a></p>
@@ -314,14 +326,7 @@ class _Handler(BaseHTTPRequestHandler):
         cookie = (
             f"{self.server.cookie_name}={self.server.cookie}; Path=/; HttpOnly; SameSite=Strict"
         )
-        headers = {
-            "Set-Cookie": cookie,
-            "Content-Type": "text/html; charset=utf-8",
-            "Cache-Control": "no-store",
-            "Referrer-Policy": "no-referrer",
-            "Content-Security-Policy": "default-src 'none'; frame-ancestors 'none'",
-        }
-        self._send(HTTPStatus.OK, headers, _ENTRANCE.encode())
+        self._send(HTTPStatus.OK, {**_HTML, "Set-Cookie": cookie}, _ENTRANCE.encode())
 
     def _relay(self, body: bytes) -> None:
         """Send the request to the API, and its response to the browser."""
@@ -335,7 +340,8 @@ class _Handler(BaseHTTPRequestHandler):
         try:
             if response.status == HTTPStatus.UNAUTHORIZED:  # a reload would show its JSON
                 message = "the managers no longer accept the token of 'stack dashboard'"
-                return self._refuse(HTTPStatus.UNAUTHORIZED, f"{message}: ask for a new one")
+                way_out = "ask an administrator for a new one, and run the command again"
+                return self._refuse(HTTPStatus.UNAUTHORIZED, f"{message}: {way_out}")
             if urlsplit(self.path).path == _SESSION:
                 return self._send_session(response)
             return self._pass_on(response, opened)
@@ -375,8 +381,7 @@ class _Handler(BaseHTTPRequestHandler):
 
     def _refuse(self, status: HTTPStatus, message: str) -> None:
         if "text/html" in self.headers.get("Accept", ""):  # a person reads it
-            headers = {**_JSON, "Content-Type": "text/plain; charset=utf-8"}
-            self._send(status, headers, f"{message}\n".encode())
+            self._send(status, _HTML, _REFUSAL.format(message=html.escape(message)).encode())
         else:
             self._send(status, _JSON, json.dumps({"message": message}).encode())
 

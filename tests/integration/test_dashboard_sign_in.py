@@ -93,6 +93,8 @@ def test_a_pasted_token_opens_the_dashboard_until_it_is_removed(manager: Manager
         page.reload()
         page.get_by_text("token tv, read-only").wait_for()
         manager.remove_token()
+        page.get_by_text("Your session has ended").wait_for()
+        page.reload()
         page.get_by_label("Token").wait_for()
         context.close()
 

@@ -50,7 +50,7 @@ function App() {
   useEffect(() => {
     loadSession().catch(() => {});
   }, []);
-  if (state === "signed-out") return html`<${SignIn} />`;
+  if (state === "signed-out") return user?.CanSignOut === false ? html`<${RelayEnded} />` : html`<${SignIn} hasEnded=${Boolean(user)} />`;
   return html`
     <a class="skip" href="#main" onClick=${skip}>Skip to the content</a>
     <${Navigation} user=${user} />
@@ -200,7 +200,18 @@ class Guard extends Component {
   }
 }
 
-function SignIn() {
+// `stack dashboard` takes no token from the browser, so a form would not help.
+function RelayEnded() {
+  return html`<main class="sign-in">
+    <div class="card" role="alert">
+      <img src="icon.svg" alt="" width="40" height="40" />
+      <h1>Your session has ended</h1>
+      <p>Run <code>stack dashboard</code> again, and open the link that it prints. If the command is refused, ask an administrator for new access.</p>
+    </div>
+  </main>`;
+}
+
+function SignIn({ hasEnded }) {
   const [state, setState] = useState({ isBusy: false, error: "" });
   const submit = async (event) => {
     event.preventDefault();
@@ -216,6 +227,7 @@ function SignIn() {
     <form class="card" onSubmit=${submit}>
       <img src="icon.svg" alt="" width="40" height="40" />
       <h1>Stackyard</h1>
+      ${hasEnded && html`<p role="alert"><b>Your session has ended.</b> If your token has expired or was removed, ask an administrator for a new one.</p>`}
       <p>Sign in with a token of this cluster, or run <code>stack dashboard</code> on your computer: it opens the dashboard without one.</p>
       <label class="field">
         <span>Token</span>

@@ -178,13 +178,17 @@ async def test_invalid_cookies_of_other_programs_are_ignored(
 
 
 async def test_an_unauthenticated_browser_gets_a_readable_message(new_browser: Browser) -> None:
-    status, text = await new_browser("GET", "/ui/", Accept="text/html,*/*")
-    assert (status, text[:27]) == (401, "this browser has no access:")
+    status, text = await new_browser("GET", "/ui/?key=used", Accept="text/html,*/*")
+    assert (status, text[:15]) == (401, "<!doctype html>")
+    assert "which works once, or run &#x27;stack dashboard&#x27; again" in text
+    assert (await new_browser("GET", "/ui/?key=used"))[1].startswith('{"message": ')
 
 
 async def test_a_removed_colleague_gets_a_readable_message(browser: Browser) -> None:
     status, text = await browser("GET", "/refused", Accept="text/html,*/*")
-    assert (status, text[:29]) == (401, "the managers no longer accept")
+    assert (status, text[:15]) == (401, "<!doctype html>")
+    assert "ask an administrator for a new one" in text
+    assert (await browser("GET", "/refused"))[1].startswith('{"message": ')
 
 
 async def test_the_dashboard_works_through_a_forwarded_port(browser: Browser) -> None:
