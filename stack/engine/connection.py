@@ -296,14 +296,14 @@ class Connection:
         if upgrade:
             headers.update({"Connection": "Upgrade", "Upgrade": upgrade})
         if chunks is not None:
-            headers.update({"Content-Type": "application/x-tar", "Transfer-Encoding": "chunked"})
+            headers["Content-Type"] = "application/x-tar"
         target = f"{self._version()}{_target(path, query)}"
         try:
             stream = open_stream(self.endpoint)
             response = exchange(stream, method, target, headers, payload, chunks)
             if response.status >= HTTPStatus.BAD_REQUEST:
                 try:
-                    raise _error(response.status, b"" if method == "HEAD" else response.read())
+                    raise _error(response.status, response.read())
                 finally:
                     stream.close()
         except (HttpError, OSError) as error:

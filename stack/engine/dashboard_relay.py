@@ -28,14 +28,13 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import cached_property
 from http import HTTPStatus
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from socketserver import TCPServer
-from typing import Any, Final
+from typing import Final
 from urllib.parse import parse_qs, urlsplit
 
 from stack.engine.connection import Connection
 from stack.engine.http_connection import HttpError, Response, exchange
+from stack.engine.http_server import HttpHandler, HttpServer
 from stack.engine.transport import open_socket
 from stack.engine_api.cookies import cookie_value
 from stack.engine_api.well_known import CSRF_HEADER, PAGE_HEADER
@@ -45,7 +44,6 @@ _LOCAL_NAMES: Final = ("127.0.0.1", "localhost", "::1")
 _TIMEOUT_S: Final = 60.0
 _SESSION: Final = "/ui/session"
 _MAX_BODY_BYTES: Final = 16 * 1024 * 1024
-_MAX_REQUEST_LINE_BYTES: Final = 65536  # as in `http.server`
 _SECRET_BYTES: Final = 32
 _ONE_TIME_TOKEN_BYTES: Final = 24
 """Shorter than the other secrets, because people may have to copy the URL."""
@@ -53,14 +51,8 @@ _ONE_TIME_TOKEN_BYTES: Final = 24
 _COOKIE_SUFFIX_BYTES: Final = 4
 """Each relay's cookie has its own name, as browsers share cookies between the ports of a host."""
 
-_FORWARDED_HEADERS: Final = ("Accept", "Accept-Encoding", "Content-Type", "If-None-Match")
-_DROPPED_HEADERS: Final = (
-    "connection",
-    "content-length",
-    "keep-alive",
-    "set-cookie",
-    "transfer-encoding",
-)
+_FORWARDED_HEADERS: Final = ("accept", "accept-encoding", "content-type", "if-none-match")
+_DROPPED_HEADERS: Final = ("connection", "keep-alive", "set-cookie", "transfer-encoding")
 _JSON: Final = {"Content-Type": "application/json", "Cache-Control": "no-store"}
 _HTML: Final = {
     "Content-Type": "text/html; charset=utf-8",
@@ -82,7 +74,7 @@ if the link was on another site, such as a terminal that is a web page itself.
 """
 
 
-class DashboardRelay(ThreadingHTTPServer):
+class DashboardRelay(HttpServer):
     """A server for one browser user on 127.0.0.1; `serve_forever` answers requests."""
 
     def __init__(self, client: Connection, port: int = 0) -> None:
@@ -114,18 +106,10 @@ class DashboardRelay(ThreadingHTTPServer):
             self._one_time_token = ""
             return True
 
-    def server_bind(self) -> None:
-        """Bind without looking up the name of the address, which `HTTPServer` does."""
-        TCPServer.server_bind(self)
-        self.server_port = self.server_address[1]
-
     def server_close(self) -> None:
         """Stop listening, and close the connections to the API."""
         super().server_close()
         self.upstream.close()
-
-    def handle_error(self, request: Any, client_address: Any) -> None:
-        """Ignore browsers that hang up."""
 
 
 def _own_users() -> frozenset[int]:
@@ -176,7 +160,7 @@ class _Upstream:
 
     def take_back(self, response: Response, opened: socket.socket) -> None:
         """Keep the connection of a response that was read to its end, or close it."""
-        if response.is_kept_open and response.is_over:
+        if response.is_kept_open:
             self._idle.append(opened)
         else:
             opened.close()
@@ -227,57 +211,39 @@ def _ended_with(browser: socket.socket, opened: socket.socket) -> Iterator[None]
         is_done.set()
 
 
-class _Handler(BaseHTTPRequestHandler):
+class _Handler(HttpHandler):
     """Answers the requests of one connection."""
 
-    protocol_version = "HTTP/1.1"
     server: DashboardRelay
 
-    def log_message(self, *_: object) -> None:
-        """Print nothing: the terminal belongs to the command."""
-
-    def handle_one_request(self) -> None:
-        """Read a request and answer it, whatever its method is."""
-        self.raw_requestline = self.rfile.readline(_MAX_REQUEST_LINE_BYTES + 1)
-        if not self.raw_requestline or len(self.raw_requestline) > _MAX_REQUEST_LINE_BYTES:
-            self.close_connection = True
-            return
-        if not self.parse_request():
-            return
-        try:
-            self._answer()
-        except HttpError, OSError:  # one side hung up in the middle of a response
-            self.close_connection = True
-
-    def _answer(self) -> None:
+    def answer(self) -> None:
+        """Relay a request of the dashboard, and refuse any other."""
         if self._is_of_another_user:
-            self.close_connection = True
             return self._refuse(
                 HTTPStatus.FORBIDDEN,
                 "'stack dashboard' serves only browsers of the user who runs it",
             )
         body = self._read_body()
         if body is None:
-            self.close_connection = True
             return self._refuse(HTTPStatus.BAD_REQUEST, "invalid length of the request's body")
-        if self.command == "HEAD":
+        if self.method == "HEAD":
             return self._refuse(HTTPStatus.METHOD_NOT_ALLOWED, "use GET")
-        address = urlsplit(self.path)
-        if not self.path.startswith("/") or address.netloc:
+        address = urlsplit(self.target)
+        if not self.target.startswith("/") or address.netloc:
             return self._refuse(HTTPStatus.BAD_REQUEST, "invalid path")
-        if urlsplit(f"//{self.headers.get('Host', '')}").hostname not in _LOCAL_NAMES:
+        if urlsplit(f"//{self.headers.get('host', '')}").hostname not in _LOCAL_NAMES:
             return self._refuse(
                 HTTPStatus.FORBIDDEN,
                 "open the dashboard at 127.0.0.1 or localhost, not by another name",
             )
         token = parse_qs(address.query).get("key", [""])[0] if address.path == "/ui/" else ""
-        if token and self.command == "GET" and self.server.admits(token):
+        if token and self.method == "GET" and self.server.admits(token):
             return self._send_cookie()
         if (problem := self._problem()) is not None:
             return self._refuse(*problem)
         if address.path == "/":
             return self._send(HTTPStatus.FOUND, {"Location": "/ui/"}, b"")
-        if address.path == _SESSION and self.command != "GET":
+        if address.path == _SESSION and self.method != "GET":
             return self._refuse(
                 HTTPStatus.BAD_REQUEST,
                 "the dashboard was opened by 'stack dashboard': end that to sign out",
@@ -291,13 +257,11 @@ class _Handler(BaseHTTPRequestHandler):
         return uid is not None and uid not in self.server.users
 
     def _read_body(self) -> bytes | None:
-        """Return the body of the request, None if it is invalid or too long."""
-        if "Transfer-Encoding" in self.headers:
+        """Return the body of the request, None if its length is unknown or too great."""
+        length = int(self.headers.get("content-length", "0"))
+        if "transfer-encoding" in self.headers or length > _MAX_BODY_BYTES:
             return None
-        text = self.headers.get("Content-Length", "0")
-        if not (text.isascii() and text.isdigit()) or int(text) > _MAX_BODY_BYTES:
-            return None
-        return self.rfile.read(int(text))
+        return b"".join(self.body())
 
     def _problem(self) -> tuple[HTTPStatus, str] | None:
         """Return why a request is refused, None if it comes from the dashboard."""
@@ -306,20 +270,20 @@ class _Handler(BaseHTTPRequestHandler):
                 "this browser has no access: open the address that 'stack dashboard' printed, "
                 "which works once, or run 'stack dashboard' again"
             )
-        site = self.headers.get("Sec-Fetch-Site", "same-origin")
-        origin = self.headers.get("Origin")
-        is_foreign = origin is not None and urlsplit(origin).netloc != self.headers["Host"]
+        site = self.headers.get("sec-fetch-site", "same-origin")
+        origin = self.headers.get("origin")
+        is_foreign = origin is not None and urlsplit(origin).netloc != self.headers["host"]
         if site not in {"same-origin", "none"} or is_foreign:
             return HTTPStatus.FORBIDDEN, "the request comes from another page"
-        if self.command == "GET":
+        if self.method == "GET":
             return None
-        given = self.headers.get(CSRF_HEADER, "")
+        given = self.headers.get(CSRF_HEADER.lower(), "")
         if not hmac.compare_digest(given.encode(), self.server.csrf_token.encode()):
             return HTTPStatus.FORBIDDEN, f"{CSRF_HEADER}: is missing or wrong: reload the page"
         return None
 
     def _has_cookie(self) -> bool:
-        given = cookie_value(self.headers.get("Cookie", ""), self.server.cookie_name)
+        given = cookie_value(self.headers.get("cookie", ""), self.server.cookie_name)
         return hmac.compare_digest(given.encode(), self.server.cookie.encode())
 
     def _send_cookie(self) -> None:
@@ -333,7 +297,7 @@ class _Handler(BaseHTTPRequestHandler):
         upstream = self.server.upstream
         headers = {name: self.headers[name] for name in _FORWARDED_HEADERS if name in self.headers}
         try:
-            response, opened = upstream.request(self.command, self.path, headers, body)
+            response, opened = upstream.request(self.method, self.target, headers, body)
         except (HttpError, OSError, StackError) as error:
             where = upstream.client.endpoint.url
             return self._refuse(HTTPStatus.BAD_GATEWAY, f"cannot reach {where}: {reason_of(error)}")
@@ -342,7 +306,7 @@ class _Handler(BaseHTTPRequestHandler):
                 message = "the managers no longer accept the token of 'stack dashboard'"
                 way_out = "ask an administrator for a new one, and run the command again"
                 return self._refuse(HTTPStatus.UNAUTHORIZED, f"{message}: {way_out}")
-            if urlsplit(self.path).path == _SESSION:
+            if urlsplit(self.target).path == _SESSION:
                 return self._send_session(response)
             return self._pass_on(response, opened)
         finally:
@@ -358,38 +322,20 @@ class _Handler(BaseHTTPRequestHandler):
 
     def _pass_on(self, response: Response, opened: socket.socket) -> None:
         """Send a response as it arrives."""
-        self.send_response_only(response.status)
-        for name, value in response.headers.items():
-            if name not in _DROPPED_HEADERS:
-                self.send_header(name, value)
-        length = response.headers.get("content-length")
-        if response.status in (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED):
-            self.end_headers()
-        elif length is not None:
-            self.send_header("Content-Length", length)
-            self.end_headers()
-            for chunk in response.chunks():
-                self.wfile.write(chunk)
-        else:
-            self.send_header("Transfer-Encoding", "chunked")
-            self.end_headers()
-            opened.settimeout(None)
-            with _ended_with(self.connection, opened):
-                for chunk in response.chunks():
-                    self.wfile.write(b"%x\r\n%s\r\n" % (len(chunk), chunk))
-            self.wfile.write(b"0\r\n\r\n")
+        received = response.headers.items()
+        headers = {name: value for name, value in received if name not in _DROPPED_HEADERS}
+        is_empty = response.status in (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED)
+        if is_empty or "content-length" in headers:
+            return self.respond(response.status, headers, response.chunks())
+        opened.settimeout(None)
+        with _ended_with(self.request, opened):
+            return self.respond(response.status, headers, response.chunks())
 
     def _refuse(self, status: HTTPStatus, message: str) -> None:
-        if "text/html" in self.headers.get("Accept", ""):  # a person reads it
+        if "text/html" in self.headers.get("accept", ""):  # a person reads it
             self._send(status, _HTML, _REFUSAL.format(message=html.escape(message)).encode())
         else:
             self._send(status, _JSON, json.dumps({"message": message}).encode())
 
     def _send(self, status: HTTPStatus, headers: Mapping[str, str], content: bytes) -> None:
-        self.send_response_only(status)
-        for name, value in headers.items():
-            self.send_header(name, value)
-        self.send_header("Content-Length", str(len(content)))
-        self.end_headers()
-        if self.command != "HEAD":
-            self.wfile.write(content)
+        self.respond(status, {**headers, "Content-Length": str(len(content))}, [content])

@@ -1,30 +1,31 @@
-"""A minimal HTTP/1.1 client (RFC 9112) for Engine APIs.
+"""Sends HTTP/1.1 requests to Engine APIs, on connections that `stack.engine.transport` has opened.
 
-``http.client`` is not used because it imports the email parser and TLS, which takes a tenth of a
-command's time.
+h11 writes and reads the messages. It does no I/O, so a connection may be a socket, TLS in memory or
+the pipes of ssh. `stack.engine.http_server` has the other side.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
-from http import HTTPStatus
+from contextlib import suppress
 from socket import socket
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
+
+import h11
+
+from stack.errors import UsageError
 
 if TYPE_CHECKING:
     from stack.engine.raw_stream import RawStream
 
     Stream = socket | RawStream
 
-_CHUNK_BYTES = 64 * 1024
-_MAX_LINE_BYTES = 64 * 1024
-_MAX_HEADERS = 200
-_SHOWN_LENGTH = 40
-"""An error message quotes so much of an invalid response, which is enough to recognize it."""
-
-_UNTIL_CLOSED = float("inf")
+MAX_HEAD_BYTES: Final = 64 * 1024
+_CHUNK_BYTES: Final = 256 * 1024
+_SHOWN_LENGTH: Final = 120
+"""An error message quotes so much of an invalid message, which is enough to recognize it."""
 
 
 class HttpError(Exception):
-    """The server sent an invalid or truncated HTTP response."""
+    """The other side sent an invalid or truncated HTTP message."""
 
 
 def exchange(
@@ -44,51 +45,50 @@ def exchange(
     Raises:
         OSError: the connection failed.
         HttpError: the response is invalid.
+        UsageError: HTTP cannot carry the target or a header.
     """
-    lines = [f"{method} {target} HTTP/1.1", *(f"{name}: {text}" for name, text in headers.items())]
+    protocol = h11.Connection(h11.CLIENT, MAX_HEAD_BYTES)
     if body is not None:
-        lines.append(f"Content-Length: {len(body)}")
+        headers = {**headers, "Content-Length": str(len(body))}
+    if chunks is not None:
+        headers = {**headers, "Transfer-Encoding": "chunked"}
     try:
-        opened.sendall("\r\n".join([*lines, "", ""]).encode("latin-1") + (body or b""))
-        try:
-            for chunk in chunks or ():
-                opened.sendall(b"%x\r\n%b\r\n" % (len(chunk), chunk))
-            if chunks is not None:
-                opened.sendall(b"0\r\n\r\n")
-        except BrokenPipeError, ConnectionResetError:
-            pass  # the response says why
-        return Response(opened)
+        head = protocol.send(_request(method, target, headers))
+        if chunks is None:
+            content = protocol.send(h11.Data(body or b""))
+            opened.sendall(head + content + protocol.send(h11.EndOfMessage()))
+        else:
+            opened.sendall(head)
+            with suppress(BrokenPipeError, ConnectionResetError):  # the response says why
+                send_body(protocol, opened, chunks)
+        return Response(protocol, opened)
     except BaseException:
         opened.close()
         raise
 
 
 class Response:
-    """The status, the headers with lower-case names, and a body that is read as it arrives.
+    """The status, the headers with lower-case names, and a body that is read as it arrives."""
 
-    `is_over` is true once the body was read, and `is_kept_open` if another request may follow then;
-    otherwise the connection is closed at the end of the body.
-    """
-
-    def __init__(self, opened: Stream) -> None:
+    def __init__(self, protocol: h11.Connection, opened: Stream) -> None:
+        self._protocol = protocol
         self._socket = opened
-        self._received = bytearray()
-        version = self._read_head()
-        while _is_interim(self.status):
-            version = self._read_head()
-        has_body = self.status not in (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED)
-        encoding = self.headers.get("transfer-encoding", "").lower()
-        self._is_chunked = has_body and "chunked" in encoding
-        self._length = self._content_length() if has_body and not self._is_chunked else 0
-        options = self.headers.get("connection", "").lower()
-        is_persistent = "close" not in options and (version != "1.0" or "keep-alive" in options)
-        self.is_kept_open = is_persistent and self._length != _UNTIL_CLOSED
-        self.is_over = not self._is_chunked and not self._length
+        self._receive_beginning()
+        while protocol.their_state is h11.SEND_RESPONSE:  # interim responses leave it there
+            head = next_event(protocol, opened)
+        assert isinstance(head, h11.Response | h11.InformationalResponse)
+        self.status = head.status_code
+        self.headers = decoded_headers(head.headers)
+
+    @property
+    def is_kept_open(self) -> bool:
+        """Whether the body has been read, and another request may follow."""
+        surplus, is_closed = self._protocol.trailing_data
+        return is_complete(self._protocol) and not surplus and not is_closed
 
     def early_data(self) -> bytes:
-        """Return, and forget, what has arrived after the head."""
-        data = bytes(self._received)
-        self._received.clear()
+        """Return what has arrived after the head, which belongs to the protocol of an upgrade."""
+        data, _is_closed = self._protocol.trailing_data
         return data
 
     def read(self) -> bytes:
@@ -96,87 +96,79 @@ class Response:
         return b"".join(self.chunks())
 
     def chunks(self) -> Iterator[bytes]:
-        """Iterate over the body as it arrives.
+        """Iterate over the body as it arrives, and then close a connection that is not kept open.
 
         Raises:
             OSError: the connection failed.
             HttpError: the body is truncated.
         """
-        if self._is_chunked:
-            while size := self._chunk_size():
-                yield from self._receive(size)
-                self._line()  # the end of the chunk
-            self._read_headers()  # the trailer
-        else:
-            yield from self._receive(self._length)
-        self.is_over = True
+        yield from receive_body(self._protocol, self._socket)
         if not self.is_kept_open:
             self._socket.close()
 
-    def _receive(self, size: float) -> Iterator[bytes]:
-        """Yield so many bytes of the body, buffered ones first."""
-        while size:
-            limit = int(min(size, _CHUNK_BYTES))
-            data = bytes(self._received[:limit]) or self._socket.recv(limit)
-            del self._received[:limit]
-            if not data:
-                if size == _UNTIL_CLOSED:
-                    return
-                raise HttpError("truncated response")
-            size -= len(data)
-            yield data
-
-    def _chunk_size(self) -> int:
-        text = self._line().partition(b";")[0].strip()
-        try:
-            return int(text, 16)
-        except ValueError:
-            raise HttpError(
-                f"invalid chunk size in the response: {text[:_SHOWN_LENGTH]!r}"
-            ) from None
-
-    def _content_length(self) -> float:
-        text = self.headers.get("content-length", "")
-        if not text:
-            return _UNTIL_CLOSED
-        if not (text.isascii() and text.isdigit()):
-            raise HttpError(f"invalid Content-Length in the response: {text[:_SHOWN_LENGTH]!r}")
-        return int(text)
-
-    def _read_head(self) -> str:
-        """Read the status and the headers; returns the version of HTTP."""
-        line = self._line().decode("latin-1")
-        version, _, rest = line.partition(" ")
-        code = rest[:3]
-        if not (version.startswith("HTTP/1.") and code.isascii() and code.isdigit()):
-            raise HttpError(f"the response is not HTTP: {line[:_SHOWN_LENGTH]!r}")
-        self.status = int(code)
-        self.headers = self._read_headers()
-        return version.removeprefix("HTTP/")
-
-    def _read_headers(self) -> dict[str, str]:
-        headers: dict[str, str] = {}
-        while line := self._line().decode("latin-1"):
-            if len(headers) >= _MAX_HEADERS:
-                raise HttpError("too many headers in the response")
-            name, _, value = line.partition(":")
-            headers[name.strip().lower()] = value.strip()
-        return headers
-
-    def _line(self) -> bytes:
-        while (end := self._received.find(b"\n")) < 0:
-            if len(self._received) > _MAX_LINE_BYTES:
-                raise HttpError("too long line in the response")
-            chunk = self._socket.recv(_CHUNK_BYTES)
-            if not chunk:
-                raise HttpError("the server closed the connection without a response")
-            self._received += chunk
-        line = bytes(self._received[:end])
-        del self._received[: end + 1]
-        return line.removesuffix(b"\r")
+    def _receive_beginning(self) -> None:
+        """Refuse the greeting of another protocol, after which h11 would wait for an empty line."""
+        data = self._socket.recv(_CHUNK_BYTES)
+        if not data:
+            raise HttpError("the server closed the connection without a response")
+        if not b"HTTP/".startswith(data[: len("HTTP/")]):
+            line = data[:_SHOWN_LENGTH].splitlines()[0].decode("latin-1")
+            raise HttpError(f"the response is not HTTP: {line!r}")
+        self._protocol.receive_data(data)
 
 
-def _is_interim(status: int) -> bool:
-    """Whether the final response is still to come; none follows a change of the protocol."""
-    is_informational = HTTPStatus.CONTINUE <= status < HTTPStatus.OK
-    return is_informational and status != HTTPStatus.SWITCHING_PROTOCOLS
+def next_event(protocol: h11.Connection, opened: Stream) -> object:
+    """Wait for the next part of the other side's message, and return it as an event of h11.
+
+    Raises:
+        OSError: the connection failed.
+        HttpError: the message is invalid or truncated.
+    """
+    try:
+        while (event := protocol.next_event()) is h11.NEED_DATA:
+            protocol.receive_data(opened.recv(_CHUNK_BYTES))
+    except h11.RemoteProtocolError as error:
+        raise HttpError(f"invalid or truncated HTTP: {str(error)[:_SHOWN_LENGTH]}") from None
+    return event
+
+
+def receive_body(protocol: h11.Connection, opened: Stream) -> Iterator[bytes]:
+    """Iterate over the rest of the other side's body; raises the errors of `next_event`."""
+    while protocol.their_state is h11.SEND_BODY:
+        event = next_event(protocol, opened)
+        if isinstance(event, h11.Data):
+            yield bytes(event.data)
+
+
+def send_body(protocol: h11.Connection, opened: Stream, chunks: Iterable[bytes]) -> None:
+    """Send each part of a body as it comes, and then the end of the message."""
+    for chunk in chunks:
+        if chunk:  # an empty chunk would end the body
+            opened.sendall(protocol.send(h11.Data(chunk)))
+    if end := protocol.send(h11.EndOfMessage()):
+        opened.sendall(end)
+
+
+def is_complete(protocol: h11.Connection) -> bool:
+    """Whether request and response are over, and neither has asked to close the connection."""
+    return protocol.our_state is h11.DONE and protocol.their_state is h11.DONE
+
+
+def decoded_headers(headers: Iterable[tuple[bytes, bytes]]) -> dict[str, str]:
+    """Return the headers of h11 as text, with lower-case names."""
+    return {name.decode(): value.decode("latin-1") for name, value in headers}
+
+
+def encoded_headers(headers: Mapping[str, str]) -> list[tuple[bytes, bytes]]:
+    """Return headers as h11 takes them."""
+    return [(name.encode(), value.encode("latin-1")) for name, value in headers.items()]
+
+
+def _request(method: str, target: str, headers: Mapping[str, str]) -> h11.Request:
+    try:
+        return h11.Request(method=method, target=target, headers=encoded_headers(headers))
+    except h11.LocalProtocolError, UnicodeEncodeError:  # their texts may quote a token
+        raise UsageError(
+            f"{method} {target[:_SHOWN_LENGTH].partition('?')[0]!r}: a name or a header has a "
+            "character that HTTP does not allow, such as a line break: remove it"
+        ) from None

@@ -14,16 +14,15 @@ import hmac
 import json
 import re
 import secrets
-import socket
 import tempfile
 import threading
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from http import HTTPStatus
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import BinaryIO, Final, Protocol, Self
 from urllib.parse import parse_qs, urlsplit
 
+from stack.engine.http_server import HttpHandler, HttpServer
 from stack.errors import EngineError, StackError, Unavailable
 
 HOST: Final = "127.0.0.1"
@@ -33,8 +32,6 @@ PORT: Final = 2373
 _USER: Final = "stack"
 _PASSWORD_BYTES: Final = 32
 _UPLOAD_ID_BYTES: Final = 16
-_TLS_HANDSHAKE: Final = b"\x16"  # the first byte that a TLS client sends
-_CHUNK_BYTES: Final = 1024 * 1024
 _MAX_MANIFEST_BYTES: Final = 4 * 1024 * 1024
 _ROUTE: Final = re.compile(r"/v2/(.+)/(blobs/uploads|blobs|manifests)/([\w.:-]*)")
 
@@ -53,7 +50,7 @@ class Target(Protocol):
         """
 
 
-class PushRegistry(ThreadingHTTPServer):
+class PushRegistry(HttpServer):
     """The registry; it answers requests within its context."""
 
     def __init__(self, target: Target) -> None:
@@ -90,44 +87,32 @@ class PushRegistry(ThreadingHTTPServer):
         self.server_close()
         self.directory.cleanup()
 
-    def handle_error(self, request: object, client_address: object) -> None:
-        """Ignore engines that hang up."""
-
 
 def digest_of(manifest: bytes) -> str:
     """Return the digest by which registries know a manifest."""
     return f"sha256:{hashlib.sha256(manifest).hexdigest()}"
 
 
-class _Handler(BaseHTTPRequestHandler):
-    protocol_version = "HTTP/1.1"
+class _Handler(HttpHandler):
     server: PushRegistry
 
-    def handle(self) -> None:
-        """Handle a connection. Engines try TLS first, and need an HTTP response to fall back."""
-        if self.connection.recv(1, socket.MSG_PEEK) == _TLS_HANDSHAKE:
-            self.connection.recv(_CHUNK_BYTES)
-            self.wfile.write(b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n")
-        else:
-            super().handle()
+    def answer(self) -> None:
+        """Respond to a request of the push half of the registry API.
 
-    def log_message(self, format: str, *args: object) -> None:  # noqa: A002 (its name there)
-        """Print nothing."""
-
-    def _serve(self) -> None:
-        """Respond to a request of the push half of the registry API."""
-        url = urlsplit(self.path)
+        Engines try TLS first. That is answered as invalid HTTP, which makes them fall back.
+        """
+        url = urlsplit(self.target)
         route = _ROUTE.fullmatch(url.path)
         name, kind, reference = route.groups() if route else ("", "", "")
-        sent = self.headers.get("Authorization", "").encode()
+        sent = self.headers.get("authorization", "").encode()
         is_authorized = hmac.compare_digest(sent, self.server.authorization)
         if is_authorized:
             self.server.was_reached = True
-        uses_body = is_authorized and route and self.command in {"PATCH", "PUT"}
+        uses_body = is_authorized and route and self.method in {"PATCH", "PUT"}
         if not uses_body:
-            for _ in self._body():  # it is read, so that the connection can take another request
+            for _ in self.body():  # it is read, so that the connection can take another request
                 pass
-        match self.command, kind:
+        match self.method, kind:
             case _ if not is_authorized:
                 self._respond(HTTPStatus.UNAUTHORIZED, {"WWW-Authenticate": 'Basic realm="stack"'})
             case "HEAD", "blobs":
@@ -136,17 +121,15 @@ class _Handler(BaseHTTPRequestHandler):
                 self._upload(name, secrets.token_hex(_UPLOAD_ID_BYTES), ())
             case "GET" | "PATCH" | "PUT", "blobs/uploads" if reference.isalnum():
                 digest = parse_qs(url.query).get("digest", [""])[0]
-                self._upload(name, reference, self._body(), digest)
+                self._upload(name, reference, self.body(), digest)
             case "PUT", "manifests":
-                content = b"".join(self._body())[:_MAX_MANIFEST_BYTES]
+                content = b"".join(self.body())[:_MAX_MANIFEST_BYTES]
                 self.server.manifests[f"{name}:{reference}"] = content
                 self._upload(
                     name, secrets.token_hex(_UPLOAD_ID_BYTES), [content], digest_of(content)
                 )
             case _:  # also for manifests, which are always sent
                 self._respond(HTTPStatus.OK if url.path == "/v2/" else HTTPStatus.NOT_FOUND)
-
-    do_GET = do_HEAD = do_POST = do_PATCH = do_PUT = _serve  # noqa: N815 (their names there)
 
     def _show_blob(self, digest: str) -> None:
         try:
@@ -171,7 +154,7 @@ class _Handler(BaseHTTPRequestHandler):
             "Docker-Upload-UUID": upload_id,
             "Range": f"0-{max(0, path.stat().st_size - 1)}",
         }
-        status = HTTPStatus.NO_CONTENT if self.command == "GET" else HTTPStatus.ACCEPTED
+        status = HTTPStatus.NO_CONTENT if self.method == "GET" else HTTPStatus.ACCEPTED
         return self._respond(status, headers)
 
     def _send(self, digest: str, path: Path) -> None:
@@ -187,30 +170,8 @@ class _Handler(BaseHTTPRequestHandler):
             place = f"/v2/blobs/{digest}"
             self._respond(HTTPStatus.CREATED, {"Location": place, "Docker-Content-Digest": digest})
 
-    def _body(self) -> Iterator[bytes]:
-        if "chunked" in self.headers.get("Transfer-Encoding", "").lower():
-            while size := int(self.rfile.readline().partition(b";")[0], 16):
-                yield from self._read(size)
-                self.rfile.readline()
-            while self.rfile.readline().strip():
-                pass
-        else:
-            yield from self._read(int(self.headers.get("Content-Length") or 0))
-
-    def _read(self, size: int) -> Iterator[bytes]:
-        while size:
-            chunk = self.rfile.read(min(size, _CHUNK_BYTES))
-            if not chunk:
-                raise ConnectionError("the engine closed the connection")
-            size -= len(chunk)
-            yield chunk
-
     def _respond(
         self, status: HTTPStatus, headers: dict[str, str] | None = None, *, length: int = 0
     ) -> None:
-        self.send_response(status)
-        for name, value in (headers or {}).items():
-            self.send_header(name, value)
-        if status != HTTPStatus.NO_CONTENT:
-            self.send_header("Content-Length", str(length))
-        self.end_headers()
+        sized = {} if status == HTTPStatus.NO_CONTENT else {"Content-Length": str(length)}
+        self.respond(status, {**(headers or {}), **sized})

@@ -11,7 +11,7 @@ from tests.unit.stack.cli.command_line import Cli
 PLAIN = "services: {web: {image: 'web:1', ports: ['80:80'], deploy: {replicas: 2}}}"
 DEPLOY = "deploy -d --resolve-image never shop"
 
-NEVER = {"tabulate", "email", "ssl", "tarfile", "subprocess", "dataclasses"}
+NEVER = {"tabulate", "email", "ssl", "tarfile", "subprocess"}
 NOT_IN_LISTINGS = {"msgspec", "yaml", "hashlib", "stack.compose.types"}
 
 
