@@ -12,15 +12,16 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
+import h11
+
 from cluster.engine.client import EngineClient
 from cluster.engine.errors import unreachable
-from cluster.errors import Unavailable
+from cluster.runtime.http_peer import HttpPeer
 from cluster.runtime.task_group import TaskGroup
 
 Headers = Sequence[tuple[str, str]]
 
 _CHUNK_BYTES: Final = 256 * 1024
-_MAX_HEAD_BYTES: Final = 256 * 1024
 _UPGRADED: Final = 101
 _OK: Final = 200
 _NOT_RETURNED: Final = frozenset(
@@ -81,21 +82,22 @@ async def upgraded_exchange(
         Unavailable: the engine cannot be reached, or has ended early.
     """
     try:
-        reader, writer = await asyncio.open_unix_connection(
-            str(client.socket), limit=_MAX_HEAD_BYTES
-        )
+        reader, writer = await asyncio.open_unix_connection(str(client.socket), limit=_CHUNK_BYTES)
     except OSError as error:
         raise unreachable(str(client.socket), error) from error
     with closing(writer):
-        lines = [f"{method} {path} HTTP/1.1", "Host: docker"]
-        lines += [f"{name}: {value}" for name, value in headers]
-        lines += ["Connection: Upgrade", f"Content-Length: {len(body)}", "", ""]
-        writer.write("\r\n".join(lines).encode("latin-1") + body)
-        status, reason, received = await _read_head(reader, client)
-        names = {name.lower(): value for name, value in received}
-        has_length = "content-length" in names or "transfer-encoding" in names
-        if status != _UPGRADED and (status != _OK or has_length):
-            refusal = await _read_body(reader, names)
+        peer = HttpPeer(h11.CLIENT, reader, writer)
+        all_headers = [("Host", "docker"), *headers, ("Connection", "Upgrade")]
+        try:
+            head = await peer.request(method, path, all_headers, body)
+            refusal = None if _is_raw(head) else await peer.body()
+        except OSError as error:
+            raise unreachable(str(client.socket), error) from error
+        status = head.status_code
+        reason = head.reason.decode("latin-1")
+        fields = head.headers.raw_items()
+        received = tuple((name.decode(), value.decode("latin-1")) for name, value in fields)
+        if refusal is not None:
 
             async def message() -> AsyncIterator[bytes]:
                 yield refusal
@@ -104,7 +106,7 @@ async def upgraded_exchange(
             return
         async with TaskGroup() as group:
             sending = group.create_task(_send(sent, writer))
-            yield Answer(status, reason, received, lambda: _chunks(reader))
+            yield Answer(status, reason, received, lambda: _chunks(reader, peer.early_data()))
             sending.cancel()
 
 
@@ -119,6 +121,12 @@ async def raw_exchange(opened: socket.socket, sent: AsyncIterator[bytes]) -> Asy
             sending.cancel()
 
 
+def _is_raw(head: h11.Response | h11.InformationalResponse) -> bool:
+    """Whether raw bytes follow; the engine may also agree to that with status 200 and no length."""
+    has_length = any(name in {b"content-length", b"transfer-encoding"} for name, _ in head.headers)
+    return head.status_code == _UPGRADED or (head.status_code == _OK and not has_length)
+
+
 async def _send(sent: AsyncIterator[bytes], writer: asyncio.StreamWriter) -> None:
     with suppress(OSError):  # the command has ended, and its output says how
         async for data in sent:
@@ -127,42 +135,9 @@ async def _send(sent: AsyncIterator[bytes], writer: asyncio.StreamWriter) -> Non
         writer.write_eof()
 
 
-async def _chunks(reader: asyncio.StreamReader) -> AsyncIterator[bytes]:
+async def _chunks(reader: asyncio.StreamReader, early: bytes = b"") -> AsyncIterator[bytes]:
+    if early:
+        yield early
     with suppress(OSError):
         while chunk := await reader.read(_CHUNK_BYTES):
             yield chunk
-
-
-async def _read_head(
-    reader: asyncio.StreamReader, client: EngineClient
-) -> tuple[int, str, tuple[tuple[str, str], ...]]:
-    try:
-        head = (await reader.readuntil(b"\r\n\r\n")).decode("latin-1")
-    except (OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError) as error:
-        raise unreachable(str(client.socket), error) from error
-    first, *lines = head.split("\r\n")[:-2]
-    _, _, rest = first.partition(" ")
-    code, _, reason = rest.partition(" ")
-    if not (code.isascii() and code.isdigit()):
-        raise Unavailable(f"the server at {client.socket} is not a Docker Engine")
-    headers = [line.partition(":") for line in lines]
-    return int(code), reason, tuple((name.strip(), value.strip()) for name, _, value in headers)
-
-
-async def _read_body(reader: asyncio.StreamReader, names: dict[str, str]) -> bytes:
-    """Read the body of a refusal, which is short."""
-    if "chunked" not in names.get("transfer-encoding", "").lower():
-        length = names.get("content-length", "0")
-        return await _read_exactly(reader, int(length) if length.isdigit() else 0)
-    chunks = []
-    while size := int((await reader.readline()).partition(b";")[0].strip() or b"0", 16):
-        chunks.append(await _read_exactly(reader, size))
-        await reader.readline()
-    return b"".join(chunks)
-
-
-async def _read_exactly(reader: asyncio.StreamReader, size: int) -> bytes:
-    try:
-        return await reader.readexactly(min(size, _MAX_HEAD_BYTES))
-    except asyncio.IncompleteReadError as error:
-        return error.partial

@@ -1,13 +1,16 @@
-"""Sends one request over a unix socket, without a library.
+"""Sends one request over a unix socket, on a connection of its own.
 
 `network_process` uses it for every view, where a session of aiohttp would cost several times as
-much, and ``stack-netd`` for the engine, as it has no aiohttp. The request is HTTP/1.0, so that the
-server sends the body unchunked and ends it by closing.
+much, and ``stack-netd`` for the engine, as it has no aiohttp.
 """
 
 import asyncio
 from contextlib import closing
 from pathlib import Path
+
+import h11
+
+from cluster.runtime.http_peer import HttpPeer
 
 
 async def single_request(
@@ -18,13 +21,10 @@ async def single_request(
     Raises:
         OSError: there is none; a `TimeoutError` if not in time.
     """
-    head = f"{method} {path} HTTP/1.0\r\nHost: local\r\nContent-Length: {len(body)}\r\n\r\n"
+    headers = [("Host", "local"), ("Connection", "close")]
     async with asyncio.timeout(timeout_s):
         reader, writer = await asyncio.open_unix_connection(socket)
         with closing(writer):
-            writer.write(head.encode() + body)
-            response = await reader.read()
-    status = response[len("HTTP/1.0 ") :][:3]
-    if not status.isdigit():
-        raise ConnectionError("it closed the connection")
-    return int(status), response.partition(b"\r\n\r\n")[2]
+            peer = HttpPeer(h11.CLIENT, reader, writer)
+            response = await peer.request(method, path, headers, body)
+            return response.status_code, await peer.body()

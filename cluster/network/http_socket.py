@@ -2,7 +2,7 @@
 
 `cluster.network.netd_process` has one server for each. Both clients send small JSON requests.
 Those of one connection are handled in order, and connections are independent.
-A library would delay the start of `stack-netd`, for which the engine waits at boot.
+aiohttp would delay the start of `stack-netd`, for which the engine waits at boot.
 """
 
 import asyncio
@@ -12,16 +12,13 @@ import stat
 from collections.abc import AsyncIterator, Awaitable, Callable
 from http import HTTPStatus
 from pathlib import Path
-from typing import Final
 
+import h11
 import msgspec
 
 from cluster.errors import ClusterError, FailedPrecondition
+from cluster.runtime.http_peer import HttpPeer
 from cluster.runtime.log import log
-
-MAX_HEAD_BYTES: Final = 1 << 16
-MAX_BODY_BYTES: Final = 1 << 28
-REASONS: Final = {200: "OK", 400: "Bad Request", 404: "Not Found", 500: "Internal Server Error"}
 
 
 class Request(msgspec.Struct, frozen=True):
@@ -60,14 +57,14 @@ async def serving(path: Path, handle: Handler) -> AsyncIterator[None]:
     async def connected(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         connections.add(writer)
         try:
-            with contextlib.suppress(ConnectionError, asyncio.IncompleteReadError):
-                await _serve_connection(reader, writer, handle)
+            with contextlib.suppress(ConnectionError):
+                await _serve_connection(HttpPeer(h11.SERVER, reader, writer), handle)
         finally:
             connections.discard(writer)
             writer.close()
 
     try:
-        server = await asyncio.start_unix_server(connected, temporary, limit=MAX_HEAD_BYTES)
+        server = await asyncio.start_unix_server(connected, temporary)
     except OSError as error:
         raise FailedPrecondition(f"{path}: cannot listen: {error.strerror or error}") from error
     temporary.chmod(0o600)
@@ -90,54 +87,12 @@ def _prepare(path: Path) -> Path:
     return temporary
 
 
-async def _serve_connection(
-    reader: asyncio.StreamReader, writer: asyncio.StreamWriter, handle: Handler
-) -> None:
-    while True:
-        try:
-            head = await reader.readuntil(b"\r\n\r\n")
-        except asyncio.LimitOverrunError:
-            return
-        lines = head.decode("latin-1").split("\r\n")
-        words = lines[0].split(" ")
-        if len(words) != 3:
-            return
-        method, path, version = words
-        headers = {
-            name.strip().lower(): value.strip()
-            for name, _, value in (line.partition(":") for line in lines[1:] if line)
-        }
-        body = await _body(reader, headers)
-        if body is None:
-            return
-        response = await _respond(Request(method, path, body), handle)
-        is_persistent = headers.get("connection", "").lower() != "close" and version == "HTTP/1.1"
-        writer.write(
-            f"HTTP/1.1 {response.status} {REASONS.get(response.status, 'Error')}\r\n"
-            f"Content-Type: {response.content_type}\r\n"
-            f"Content-Length: {len(response.body)}\r\n"
-            f"Connection: {'keep-alive' if is_persistent else 'close'}\r\n\r\n".encode("latin-1")
-            + response.body
-        )
-        await writer.drain()
-        if not is_persistent:
-            return
-
-
-async def _body(reader: asyncio.StreamReader, headers: dict[str, str]) -> bytes | None:
-    if headers.get("transfer-encoding", "").lower() == "chunked":
-        parts: list[bytes] = []
-        while size := int((await reader.readline()).split(b";")[0].strip() or b"0", 16):
-            if size + sum(map(len, parts)) > MAX_BODY_BYTES:
-                return None
-            parts.append(await reader.readexactly(size))
-            await reader.readline()
-        await reader.readline()
-        return b"".join(parts)
-    length = headers.get("content-length", "0")
-    if not length.isdecimal() or int(length) > MAX_BODY_BYTES:
-        return None
-    return await reader.readexactly(int(length))
+async def _serve_connection(peer: HttpPeer, handle: Handler) -> None:
+    while head := await peer.next_request():
+        request = Request(head.method.decode(), head.target.decode(), await peer.body())
+        response = await _respond(request, handle)
+        headers = [("Content-Type", response.content_type)]
+        await peer.respond(response.status, headers, response.body)
 
 
 async def _respond(request: Request, handle: Handler) -> Response:

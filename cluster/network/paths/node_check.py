@@ -14,7 +14,10 @@ import contextlib
 import ipaddress
 import socket
 from collections.abc import Callable
+from http import HTTPStatus
 from typing import Final
+
+import h11
 
 from cluster.model.networks.network_view import NodeView, TaskEndpoint
 from cluster.network.device_names import namespace_name
@@ -22,11 +25,17 @@ from cluster.network.kernel import namespaces
 from cluster.network.kernel.conntrack import Conntrack
 from cluster.network.paths.usable_view import Observations, paths_to_watch, reach_of
 from cluster.network.ports.ingress_rules import INDEX_MASK
+from cluster.runtime.http_peer import HttpPeer
 from cluster.runtime.task_group import listen
 from stack.engine_api.proxy import HTTP_PORT, HTTPS_PORT, NODE_CHECK_HOST, NODE_CHECK_PORT
 
 _REQUEST_TIMEOUT_S: Final = 2.0
 _MAX_REQUEST_BYTES: Final = 4096
+_HEADERS: Final = (
+    ("Content-Type", "text/plain"),
+    ("Cache-Control", "no-store"),
+    ("Connection", "close"),
+)
 
 _FEWEST_OTHERS: Final = 2
 """A node that reaches none of so many others is more likely cut off than the last one alive."""
@@ -90,9 +99,7 @@ class NodeCheck:
         with contextlib.suppress(OSError):  # the network is not complete; the next update retries
             with namespaces.inside(name):
                 listener = socket.create_server((NODE_CHECK_HOST, NODE_CHECK_PORT))
-            self._server = await listen(
-                asyncio.start_server, self._answer, sock=listener, limit=_MAX_REQUEST_BYTES
-            )
+            self._server = await listen(asyncio.start_server, self._answer, sock=listener)
             self._place = namespaces.identity(name)
 
     def close(self) -> None:
@@ -103,16 +110,20 @@ class NodeCheck:
         self._place = None
 
     async def _answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        failures = OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError
-        with contextlib.closing(writer), contextlib.suppress(*failures):
+        with contextlib.closing(writer), contextlib.suppress(OSError):
             peer = writer.get_extra_info("peername")
             proxy = None if peer is None else self._proxies.get(peer[0])
             if proxy is None:
                 return
+            http = HttpPeer(h11.SERVER, reader, writer, _MAX_REQUEST_BYTES)
             async with asyncio.timeout(_REQUEST_TIMEOUT_S):
-                head = await reader.readuntil(b"\r\n\r\n")
-            client = head.partition(b"/")[2].partition(b" ")[0].decode("latin-1")
-            writer.write(_response(self._judge(self._entry_of(client, proxy))))
+                request = await http.next_request()
+            if request is None:
+                return
+            reason = self._judge(self._entry_of(request.target.decode().removeprefix("/"), proxy))
+            status = HTTPStatus.SERVICE_UNAVAILABLE if reason else HTTPStatus.OK
+            text = reason or "this node serves visitors"
+            await http.respond(status, _HEADERS, f"{text}\n".encode())
 
     def _entry_of(self, client: str, proxy: TaskEndpoint) -> int:
         """Return the index of the other node through which ``ADDRESS/PORT`` calls a proxy, or 0.
@@ -130,14 +141,3 @@ class NodeCheck:
                     if mark := conntrack.tcp_mark((server, own_port), (address, int(port))):
                         return mark & INDEX_MASK
         return 0
-
-
-def _response(reason: str) -> bytes:
-    status = "503 Service Unavailable" if reason else "200 OK"
-    body = f"{reason or 'this node serves visitors'}\n"
-    headers = (
-        "Content-Type: text/plain",
-        "Cache-Control: no-store",
-        f"Content-Length: {len(body)}",
-    )
-    return "\r\n".join((f"HTTP/1.1 {status}", *headers, "Connection: close", "", body)).encode()

@@ -54,7 +54,7 @@ async def test_a_check_of_an_unknown_client_passes_while_a_new_view_arrives(view
     await check.update(replace(view, revision=1))
     reader, writer = await asyncio.open_connection(sock=waiting)
     try:
-        writer.write(f"GET /{client} HTTP/1.1\r\n\r\n".encode())
+        writer.write(f"GET /{client} HTTP/1.1\r\nHost: node\r\n\r\n".encode())
         assert (await reader.read()).startswith(b"HTTP/1.1 200 ")
     finally:
         writer.close()
