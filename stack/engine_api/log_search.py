@@ -4,9 +4,10 @@ The response has one `SearchPart` on each line. Parts of different containers co
 those of one container in the order of its log.
 """
 
+import re
 from collections import deque
 from collections.abc import Hashable
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -15,6 +16,17 @@ MOST_TEXT_BYTES: Final = 1000
 
 HELD_PARTS: Final = 64
 """So many parts of 16 KiB wait for a match later in their line; earlier parts are left out."""
+
+_ESCAPE_CODE: Final = re.compile(
+    r"""\x1b(?:
+        \[ (?:[ -?]*+ [@-~])?  # a colour, or a move of the cursor
+        | \] (?:[^\x07\x1b\n]*+ (?:\x07|\x1b\\))?  # a title, or the address of a link
+        | [PX^_] (?:[^\x1b\n]*+ \x1b\\)?  # data for the terminal
+        | [ -/]*+ [0-~]?
+    )""",
+    re.VERBOSE,
+)
+"""The codes of ECMA-48. Of a code without a proper end, this is only the beginning."""
 
 
 class Line(msgspec.Struct, frozen=True, gc=False, array_like=True):
@@ -71,11 +83,28 @@ class SearchPart(_Object, frozen=True, kw_only=True):
     error: str = ""
 
 
+class Needle(NamedTuple):
+    """A text to find in what a line shows, as ``log_text.js`` of the dashboard finds it.
+
+    A text that has an escape character itself is compared with the line as it was printed.
+    """
+
+    text: str
+    ignores_case: bool = False
+
+    def is_in(self, printed: str) -> bool:
+        """Whether the text is in what a container has printed."""
+        shown = printed if "\x1b" in self.text else _ESCAPE_CODE.sub("", printed)
+        if self.ignores_case:  # JavaScript has no `casefold`, and this does the same in both
+            return self.text.lower().upper() in shown.lower().upper()
+        return self.text in shown
+
+
 class TextFilter[T]:
     """Selects the lines that contain a text, with all their parts."""
 
-    def __init__(self, text: str) -> None:
-        self._text = text.encode()
+    def __init__(self, needle: Needle) -> None:
+        self._needle = needle
         self._held: dict[Hashable, deque[tuple[bytes, T]]] = {}  # unfinished, without a match
         self._matched: set[Hashable] = set()  # unfinished, with a match
 
@@ -88,9 +117,10 @@ class TextFilter[T]:
         """Take the next part of a stream, and return the items of the parts that are selected."""
         is_last = data.endswith(b"\n")
         held = self._held.pop(stream, None) or deque(maxlen=HELD_PARTS)
-        before = held[-1][0][-len(self._text) :] if held else b""
+        # A join may lie within the text, an escape code or a character.
+        printed = (held[-1][0] + data if held else data).decode(errors="replace")
         held.append((data, item))
-        if stream not in self._matched and self._text not in before + data:
+        if stream not in self._matched and not self._needle.is_in(printed):
             if not is_last:
                 self._held[stream] = held
             return []

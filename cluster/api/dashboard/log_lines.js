@@ -1,39 +1,76 @@
-// Reads the log of a service from all its hosts: frames of the API to lines, and lines to coloured
-// parts. At most KEPT lines are held, so a tab that is open for days needs no more memory.
+// Reads the log of a service from all its hosts, and turns the frames of the API into lines.
+// `log_text.js` decides what a line shows.
+//
+// The engine stores a line as one "entry", and a long line as several. At most KEPT entries are
+// held, so a tab that is open for days needs no more memory.
 
 import { readBytes } from "./api.js";
 import { serverTime } from "./clock.js";
 
 export const KEPT = 3000;
-const LONGEST = 4000; // characters of a line
+const ENTRY_BYTES = 16 * 1024;
+const MAX_LINE_ENTRIES = 64; // an endless line, as from a progress bar, counts as several
 const HEADER = 8; // bytes before each frame: stream, three zeros, length
+const LINE_FEED = 10;
+const SPACE = 32;
+const HEAD_DECODER = new TextDecoder();
 
-// Yields {at: ms, taskId, nodeId, isError, text} as they arrive. Containers with a terminal send no
-// frames; all lines begin with a time, so that the first byte tells.
+// Yields {at: ms, taskId, nodeId, isError, text} as they arrive, for `withLines`. Containers with a
+// terminal send no frames; all lines begin with a time, so that the first byte tells.
 export async function* readLog(path, query, signal) {
   const wanted = { stdout: 1, stderr: 1, timestamps: 1, details: 1, ...query };
-  const decoder = new TextDecoder();
+  const join = makeJoiner();
   let rest = new Uint8Array();
-  let half = ""; // a line that the stream cuts in two
   for await (const chunk of readBytes(path, wanted, signal)) {
-    const all = joined(rest, chunk);
-    if (half || (all.length && all[0] > 2)) {
-      const lines = (half + decoder.decode(all, { stream: true })).split("\n");
-      half = lines.pop();
-      rest = rest.subarray(0, 0);
-      for (const line of lines) yield lineOf(line, false);
-      continue;
+    rest = joined(rest, chunk);
+    for (;;) {
+      const isFramed = rest[0] <= 2;
+      const end = isFramed ? frameEnd(rest) : rest.indexOf(LINE_FEED) + 1;
+      if (!end) break;
+      yield lineOf(rest.subarray(isFramed ? HEADER : 0, end), rest[0] === 2, join);
+      rest = rest.subarray(end);
     }
-    let at = 0;
-    while (all.length - at >= HEADER) {
-      const size = new DataView(all.buffer, all.byteOffset + at + 4, 4).getUint32(0);
-      if (all.length - at - HEADER < size) break;
-      const text = decoder.decode(all.subarray(at + HEADER, at + HEADER + size));
-      yield lineOf(text, all[at] === 2);
-      at += HEADER + size;
-    }
-    rest = all.slice(at);
   }
+}
+
+// Returns a function that takes the next entry of a source, and returns its line as far as that has
+// come: `facts` with `text` and the number of `entries`. A longer line replaces the one before.
+export function makeJoiner() {
+  const unfinished = new Map();
+  const ofWholeLines = new TextDecoder();
+  return (source, bytes, facts) => {
+    const before = unfinished.get(source);
+    unfinished.delete(source);
+    const goesOn = bytes.length >= ENTRY_BYTES && bytes.at(-1) !== LINE_FEED;
+    const decoder = before?.decoder ?? (goesOn ? new TextDecoder() : ofWholeLines);
+    const text = decoder.decode(bytes, { stream: goesOn }).replace(/\r?\n$/, "");
+    const line = { ...facts, text, entries: Math.floor(bytes.length / ENTRY_BYTES) || 1 };
+    if (before && before.line.entries < MAX_LINE_ENTRIES) {
+      line.text = continued(before.line.text, text);
+      line.entries += before.line.entries;
+      before.line.isReplaced = true;
+    }
+    if (goesOn) unfinished.set(source, { line, decoder });
+    return line;
+  };
+}
+
+// Adds lines to those at hand, in the order of time, and drops the oldest.
+export function withLines(lines, added) {
+  const all = lines.concat(added).filter((line) => !line.isReplaced);
+  all.sort((one, other) => one.at - other.at);
+  let start = all.length;
+  let entries = 0;
+  while (start > 0 && entries < KEPT) {
+    start -= 1;
+    entries += all[start].entries ?? 1;
+  }
+  return all.slice(start);
+}
+
+// Whether older lines may have been dropped.
+export function isFull(lines) {
+  return lines.reduce((sum, line) => sum + (line.entries ?? 1), 0) >= KEPT;
 }
 
 function joined(first, second) {
@@ -44,54 +81,33 @@ function joined(first, second) {
   return all;
 }
 
+// Returns where the first frame ends, or 0 if it has not arrived completely.
+function frameEnd(bytes) {
+  if (bytes.length < HEADER) return 0;
+  const end = HEADER + new DataView(bytes.buffer, bytes.byteOffset + 4, 4).getUint32(0);
+  return end <= bytes.length ? end : 0;
+}
+
 // "2026-01-02T03:04:05.6Z com.docker.swarm.node.id=…,…task.id=… text"
-function lineOf(whole, isError) {
-  const [, time = "", details = "", text = ""] = /^(\S+) (\S*) ?([^]*)$/.exec(whole) ?? [];
+function lineOf(bytes, isError, join) {
+  const textStart = bytes.indexOf(SPACE, bytes.indexOf(SPACE) + 1) + 1;
+  const [time, details = ""] = HEAD_DECODER.decode(bytes.subarray(0, textStart)).split(" ");
   const idOf = (kind) => new RegExp(`com\\.docker\\.swarm\\.${kind}\\.id=(\\w+)`).exec(details)?.[1] ?? "";
-  return {
+  const taskId = idOf("task");
+  return join(`${taskId} ${isError}`, bytes.subarray(textStart), {
     at: Date.parse(time) || serverTime(),
     time, // finer than `at`; where to go on after a lost connection
-    taskId: idOf("task"),
+    taskId,
     nodeId: idOf("node"),
     isError,
-    text: shortened(text),
-  };
+  });
 }
 
-// A line without its line end, and cut if it is very long.
-export function shortened(text) {
-  const plain = text.trimEnd(); // a pattern would look at each of many line ends again
-  return plain.length > LONGEST ? `${plain.slice(0, LONGEST)} … (${plain.length} characters)` : plain;
-}
-
-// Adds lines to those at hand, in the order of time, and drops the oldest.
-export function withLines(lines, added) {
-  const all = lines.concat(added);
-  all.sort((one, other) => one.at - other.at);
-  return all.length > KEPT ? all.slice(all.length - KEPT) : all;
-}
-
-// The colours that programs print for terminals: [{text, look: "ansi-1 strong"}].
-export function partsOf(text) {
-  if (!text.includes("\x1b")) return [{ text, look: "" }];
-  const parts = [];
-  let colour = "";
-  let weight = "";
-  // what is no colour, such as moving the cursor, is left out
-  for (const piece of text.split(/(\x1b\[[0-9;?]*[A-Za-z]|\x1b\][^\x07]*\x07)/)) {
-    const codes = /^\x1b\[([0-9;]*)m$/.exec(piece);
-    if (!codes) {
-      if (piece && !piece.startsWith("\x1b")) parts.push({ text: piece, look: `${colour} ${weight}`.trim() });
-      continue;
-    }
-    for (const code of codes[1].split(";").map(Number)) {
-      if (code === 0) colour = weight = "";
-      else if (code === 1) weight = "strong";
-      else if (code === 2) weight = "faint";
-      else if (code === 22) weight = "";
-      else if (code === 39) colour = "";
-      else if ((code >= 30 && code <= 37) || (code >= 90 && code <= 97)) colour = `ansi-${code % 10}`;
-    }
-  }
-  return parts;
+// The driver json-file stores U+FFFD for each byte of a character that lies in two entries. That
+// character is lost, and one sign stands for it.
+function continued(before, text) {
+  const lostBefore = /\ufffd*$/.exec(before.slice(-3))[0].length;
+  const lostAfter = /^\ufffd{0,3}/.exec(text)[0].length;
+  if (!lostBefore || !lostAfter) return before + text;
+  return `${before.slice(0, -lostBefore)}\ufffd${text.slice(lostAfter)}`;
 }

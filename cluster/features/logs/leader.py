@@ -126,7 +126,7 @@ class Search:
         query = self.step.query
         until = LATEST if query.until is None else query.until
         source = source_of(record_of_task(task, stack_of(task.service_labels)))
-        parts: TextFilter[LogLine] = TextFilter(query.text)
+        parts: TextFilter[LogLine] = TextFilter(query.needle)
         options = LogOptions(since=query.since, tail=query.tail)
         with self.broker.open(LogSelection(task_id=task.id), options) as feed:
             async for arrived in feed:

@@ -144,5 +144,6 @@ def _line_query(query: Mapping[str, str]) -> LineQuery:
         since=min(since or Timestamp(0), LATEST),
         until=None if until is None else min(until, LATEST),
         text=text,
+        ignores_case=strict_flag(query, "ignore-case"),
         tail=ALL_LINES if tail == "all" else read_number("tail", tail, expected, high=sys.maxsize),
     )

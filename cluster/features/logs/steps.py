@@ -8,7 +8,7 @@ from cluster.model.messages.logs import ALL_LINES
 from cluster.model.messages.node_step import NodeStep
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.units import Timestamp
-from stack.engine_api.log_search import SearchPart
+from stack.engine_api.log_search import Needle, SearchPart
 
 
 class Wanted(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -42,7 +42,13 @@ class LineQuery(ObjectStruct, frozen=True, kw_only=True, gc=False):
     since: Timestamp = Timestamp(0)
     until: Timestamp | None = None
     text: str = ""
+    ignores_case: bool = False
     tail: int = ALL_LINES
+
+    @property
+    def needle(self) -> Needle:
+        """What the lines must contain."""
+        return Needle(self.text, self.ignores_case)
 
 
 class SearchLogs(NodeStep, frozen=True, kw_only=True, gc=False, tag="search logs"):

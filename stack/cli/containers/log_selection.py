@@ -6,7 +6,7 @@ from datetime import datetime
 
 from stack.engine.client import EngineClient
 from stack.engine.log_lines import LogLine
-from stack.engine_api.log_search import TextFilter
+from stack.engine_api.log_search import Needle, TextFilter
 from stack.errors import NotFound
 
 Batches = Iterable[list[LogLine]]
@@ -39,7 +39,7 @@ def after(log: Batches, times: Mapping[str, str]) -> Iterator[list[LogLine]]:
 
 def containing(log: Batches, text: str) -> Iterator[list[LogLine]]:
     """Keep the lines that contain a text, with all their parts."""
-    parts: TextFilter[LogLine] = TextFilter(text)
+    parts: TextFilter[LogLine] = TextFilter(Needle(text))
     for batch in log:
         found = []
         for line in batch:

@@ -10,7 +10,7 @@ from itertools import chain
 from typing import NamedTuple
 
 from stack.engine.log_lines import LogLine
-from stack.engine_api.log_search import HELD_PARTS
+from stack.engine_api.log_search import HELD_PARTS, Needle
 
 _WholeLine = list[LogLine]
 """A long line arrives in several parts."""
@@ -32,9 +32,7 @@ class Matching(NamedTuple):
     def fits(self, line: _WholeLine) -> bool:
         """Whether a line contains one of the texts."""
         content = b"".join(part.text for part in line).decode(errors="replace")
-        if self.ignores_case:
-            return any(text.casefold() in content.casefold() for text in self.texts)
-        return any(text in content for text in self.texts)
+        return any(Needle(text, self.ignores_case).is_in(content) for text in self.texts)
 
 
 def with_context(log: Iterable[list[LogLine]], matching: Matching) -> Iterator[list[LogLine]]:

@@ -136,7 +136,8 @@ def test_a_failed_update_shows_its_reason_and_the_way_back(shop: Shop) -> None:
 
 def test_the_logs_of_a_removed_stack_are_searched_in_a_range_of_time(shop: Shop, view: View):
     page = view.watched.page
-    script = f"echo calm; echo 'trouble {MARKUP}'; exit 3"
+    long_line = "printf '%020000d level=\\033[31merror\\033[0m\\n' 0"
+    script = f"echo calm; echo 'trouble {MARKUP}'; {long_line}; exit 3"
     job = {"image": "stackyard/test:1", "command": ["sh", "-c", script], "restart": "no"}
     file = shop.group.compose_file({"services": {"job": job}})
     shop.group.stack("deploy", "--detach", "--resolve-image", "never", "-c", file, "past")
@@ -147,13 +148,20 @@ def test_the_logs_of_a_removed_stack_are_searched_in_a_range_of_time(shop: Shop,
 
     view.go("stacks/past", "There is no such stack")
     page.get_by_role("link", name="Logs from before its removal").click()
-    view.see("job.1calm", f"job.1trouble {MARKUP}", "exited with code 3", "2 lines")
+    view.see("job.1calm", f"job.1trouble {MARKUP}", "exited with code 3", "3 lines")
 
     page.get_by_label("Find in the log").fill("trouble")
     page.get_by_role("button", name="Search").click()
     view.see("1 line")
     assert "calm" not in page.get_by_role("log").inner_text()
     assert page.locator("mark").all_inner_texts() == ["trouble"]
+
+    page.get_by_label("Find in the log").fill("LEVEL=Error")
+    page.get_by_role("button", name="Search").click()
+    page.locator(".ansi-1 mark").wait_for()
+    assert page.locator("mark").all_inner_texts() == ["level=", "error"]
+    page.get_by_role("button", name="Show all").click()
+    view.see(f"{'0' * 20000} level=error")
 
     page.get_by_label("Time").select_option(label="From … to …")
     page.get_by_label("To", exact=True).fill("2020-01-01T00:00")

@@ -1,7 +1,8 @@
 // The last lines that a failed task has printed, to stand below its error.
 
 import { html, useEffect, useState } from "../components.js";
-import { partsOf, readLog } from "../log_lines.js";
+import { readLog, withLines } from "../log_lines.js";
+import { excerptOf } from "../log_text.js";
 import { hasFailed } from "../shape.js";
 
 const LINES = 5;
@@ -25,9 +26,14 @@ export function LastLines({ task, nodes }) {
   }, [task.id, isReadable]);
   if (!isReadable || !read.lines.length) return null;
   return html`<div class="last-lines" role="group" aria-label="Last log lines">
-    ${read.lines.map(({ text }) => html`<p>${partsOf(text.length > LONGEST ? `${text.slice(0, LONGEST)} …` : text).map((part) => html`<span class=${part.look}>${part.text}</span>`)}</p>`)}
+    ${read.lines.map(paragraphOf)}
     <a href=${`#/services/${task.serviceId}?tab=logs&task=${read.taskId}`}>Whole log</a>
   </div>`;
+}
+
+function paragraphOf({ text }) {
+  const { parts, isCutAfter } = excerptOf(text, "", LONGEST);
+  return html`<p>${parts.map((part) => html`<span class=${part.look}>${part.text}</span>`)}${isCutAfter && " …"}</p>`;
 }
 
 async function lastLines(taskId, signal) {
@@ -38,5 +44,5 @@ async function lastLines(taskId, signal) {
   } catch {
     // the error stands without them; the view of the log says why there is none
   }
-  return lines.slice(-LINES);
+  return withLines([], lines).slice(-LINES);
 }

@@ -1,11 +1,12 @@
 // Shows lines of logs, and stays at their end until the user scrolls up. `sources` has the name,
-// label and colour for each `taskId`, and `wanted` is a text in lower case to mark.
+// label and colour for each `taskId`, and `wanted` is a text to mark.
 
-import { html, useEffect, useMemo, useRef } from "../components.js";
-import { clockTime } from "../format.js";
-import { partsOf } from "../log_lines.js";
+import { html, useEffect, useMemo, useRef, useState } from "../components.js";
+import { clockTime, count } from "../format.js";
+import { excerptOf } from "../log_text.js";
 
 const NEAR = 30; // pixels
+const MAX_SHOWN = 4000; // characters of a line, until the user asks for all
 
 export const COLOURS = 6;
 
@@ -38,10 +39,10 @@ export function Lines({ lines, sources, nodes, wanted, isOne, isAtEnd, setAtEnd,
       const { name = "", label = "", colour = 1 } = sources.get(line.taskId) ?? {};
       made.set(
         line,
-        html`<div class=${`line ${line.isError ? "stderr" : ""} ${line.isRemark ? "muted" : ""}`}>
+        html`<div key=${line} class=${`line ${line.isError ? "stderr" : ""} ${line.isRemark ? "muted" : ""}`}>
           <time>${timeOf(line.at)}</time>
           ${!isOne && html`<span class=${`source series-${colour}`} title=${`${name} on ${nodes.byId.get(line.nodeId)?.name ?? "a removed node"}`}>${label}</span>`}
-          <span class="text">${line.isError && html`<span class="unseen">error output: </span>`}${partsOf(line.text).map((part) => marked(part, wanted))}</span>
+          <span class="text">${line.isError && html`<span class="unseen">error output: </span>`}<${LineText} text=${line.text} wanted=${wanted} onOpen=${() => setAtEnd(false)} /></span>
         </div>`,
       );
     }
@@ -57,11 +58,18 @@ export function Lines({ lines, sources, nodes, wanted, isOne, isAtEnd, setAtEnd,
   </div>`;
 }
 
-function marked({ text, look }, wanted) {
-  const at = wanted ? text.toLowerCase().indexOf(wanted) : -1;
-  const content =
-    at < 0
-      ? text
-      : html`${text.slice(0, at)}<mark>${text.slice(at, at + wanted.length)}</mark>${marked({ text: text.slice(at + wanted.length), look: "" }, wanted)}`;
+function LineText({ text, wanted, onOpen }) {
+  const [isOpen, setOpen] = useState(false);
+  const { parts, length, isCutBefore, isCutAfter } = excerptOf(text, wanted, isOpen ? Infinity : MAX_SHOWN);
+  const open = () => {
+    setOpen(true);
+    onOpen();
+  };
+  const button = html` <button type="button" class="quiet linked" onClick=${open}>Show all ${count(length, "character")}</button>`;
+  return [isCutBefore && "… ", parts.map(elementOf), isCutAfter && " …", (isCutBefore || isCutAfter) && button];
+}
+
+function elementOf({ text, look, isMatch }) {
+  const content = isMatch ? html`<mark>${text}</mark>` : text;
   return look ? html`<span class=${look}>${content}</span>` : content;
 }

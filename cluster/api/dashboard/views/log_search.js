@@ -5,7 +5,7 @@ import { readLines } from "../api.js";
 import { serverTime } from "../clock.js";
 import { html, useEffect, useState } from "../components.js";
 import { count, fullTime } from "../format.js";
-import { KEPT, shortened, withLines } from "../log_lines.js";
+import { isFull, KEPT, makeJoiner, withLines } from "../log_lines.js";
 import { COLOURS, Lines } from "./log_pane.js";
 
 export const LIVE = "live";
@@ -49,7 +49,7 @@ export function LogSearch({ subject, range, nodes, text, setText, choice }) {
 
   useEffect(() => {
     const stop = new AbortController();
-    const query = { ...subject, ...timesOf(range, from, to), grep: text || null, tail: KEPT, all: 1 };
+    const query = { ...subject, ...timesOf(range, from, to), grep: text || null, "ignore-case": 1, tail: KEPT, all: 1 };
     setFound(NOTHING);
     setAtEnd(true);
     search(query, stop.signal).then((result) => stop.signal.aborted || setFound(result));
@@ -62,14 +62,14 @@ export function LogSearch({ subject, range, nodes, text, setText, choice }) {
   };
   return html`<section class="logs" aria-label="Logs">
     <form class="actions" onSubmit=${onSubmit}>
-      <input class="filter" type="search" aria-label="Find in the log" placeholder="Exact text" value=${text} onInput=${(event) => setText(event.target.value)} />
+      <input class="filter" type="search" aria-label="Find in the log" placeholder="Find in the log" value=${text} onInput=${(event) => setText(event.target.value)} />
       ${choice}
       ${range === OWN && html`<${Moment} label="From" value=${from} set=${setFrom} /><${Moment} label="To" value=${to} set=${setTo} />`}
       <button type="submit">Search</button>
       <span class="muted small" role="status">${summaryOf(found)}</span>
     </form>
     ${found.errors.map((error) => html`<p class="notice inside warn" role="alert">${error}</p>`)}
-    <${Lines} lines=${found.lines} sources=${found.sources} nodes=${nodes} wanted=${found.text.toLowerCase()} isAtEnd=${isAtEnd} setAtEnd=${setAtEnd} timeOf=${fullTime} empty=${whyEmpty(found)} />
+    <${Lines} lines=${found.lines} sources=${found.sources} nodes=${nodes} wanted=${found.text} isAtEnd=${isAtEnd} setAtEnd=${setAtEnd} timeOf=${fullTime} empty=${whyEmpty(found)} />
   </section>`;
 }
 
@@ -91,6 +91,7 @@ async function search(query, signal) {
   const sources = new Map();
   const colours = new Map(); // by the name of a task, which its successors share
   const errors = [];
+  const join = makeJoiner();
   let lines = [];
   try {
     for await (const part of readLines("/stackyard/logs", query, signal)) {
@@ -100,7 +101,7 @@ async function search(query, signal) {
       if (!colours.has(name)) colours.set(name, (colours.size % COLOURS) + 1);
       const label = name.startsWith(`${stack}_`) ? name.slice(stack.length + 1) : name;
       sources.set(taskId, { name, label, colour: colours.get(name) });
-      lines = withLines(lines, linesOf(part));
+      lines = withLines(lines, linesOf(part, join));
     }
   } catch (error) {
     errors.push(`The search failed: ${error.message}`);
@@ -108,9 +109,13 @@ async function search(query, signal) {
   return { lines, sources, errors, text: query.grep ?? "", isDone: true };
 }
 
-function linesOf({ NodeID: nodeId, Source: source, Lines: entries = [], End: end }) {
+function linesOf({ NodeID: nodeId, Source: source, Lines: entries = [], End: end }, join) {
   const common = { taskId: source.TaskID, nodeId };
-  const lines = entries.map(([time, stream, text]) => ({ ...common, at: Date.parse(time), isError: stream === STDERR, text: shortened(text) }));
+  const encoder = new TextEncoder();
+  const lines = entries.map(([time, stream, text, data]) => {
+    const bytes = data ? Uint8Array.fromBase64(data) : encoder.encode(text);
+    return join(`${source.TaskID} ${source.Step} ${stream}`, bytes, { ...common, at: Date.parse(time), isError: stream === STDERR });
+  });
   if (end) {
     const how = end.ExitCode === undefined ? "ended" : `exited with code ${end.ExitCode}`;
     const reason = end.Reason ? `: ${end.Reason}` : "";
@@ -121,7 +126,7 @@ function linesOf({ NodeID: nodeId, Source: source, Lines: entries = [], End: end
 
 function summaryOf({ lines, isDone }) {
   if (!isDone) return "";
-  if (lines.length >= KEPT) return `the last ${count(KEPT, "line")}: choose an earlier end to see others`;
+  if (isFull(lines)) return `the last ${count(lines.length, "line")}: choose an earlier end to see others`;
   return count(lines.filter((line) => !line.isRemark).length, "line");
 }
 

@@ -4,7 +4,8 @@
 import { whileVisible } from "../api.js";
 import { html, useEffect, useMemo, useRef, useState } from "../components.js";
 import { compareNames, count } from "../format.js";
-import { KEPT, readLog, withLines } from "../log_lines.js";
+import { isFull, KEPT, readLog, withLines } from "../log_lines.js";
+import { folded, shownText } from "../log_text.js";
 import { taskName } from "../shape.js";
 import { COLOURS, Lines } from "./log_pane.js";
 import { LIVE, LogSearch, RangeChoice } from "./log_search.js";
@@ -61,12 +62,16 @@ function LiveLog({ path, services, tasks, nodes, chosen, text, setText, choice }
     return () => clearInterval(timer);
   }, [isPaused, isAtEnd]);
 
-  const wanted = text.toLowerCase();
-  const searched = ({ taskId: id, text: said }) => (services.length > 1 ? `${sources.current.get(id)?.name ?? ""} ${said}` : said);
-  const shown = useMemo(
-    () => (wanted ? lines.filter((line) => searched(line).toLowerCase().includes(wanted)) : lines),
-    [lines, wanted],
-  );
+  const wanted = folded(text);
+  const verdicts = useMemo(() => new WeakMap(), [wanted, sources.current]); // so that only new lines are searched
+  const matches = (line) => {
+    if (!verdicts.has(line)) {
+      const name = services.length > 1 ? `${sources.current.get(line.taskId)?.name ?? ""} ` : "";
+      verdicts.set(line, folded(name + shownText(line.text)).includes(wanted));
+    }
+    return verdicts.get(line);
+  };
+  const shown = useMemo(() => (wanted ? lines.filter(matches) : lines), [lines, wanted]);
   const empty = wanted ? "No recent line has this. Choose a range of time to search older lines too." : "No output yet";
   return html`<section class="logs" aria-label="Logs">
     <div class="actions">
@@ -78,10 +83,10 @@ function LiveLog({ path, services, tasks, nodes, chosen, text, setText, choice }
       </select>
       <button type="button" aria-pressed=${isPaused} onClick=${() => setPaused(!isPaused)}>${isPaused ? "Continue" : "Pause"}</button>
       <span class="muted small" role="status">
-        ${lost ? lost : wanted ? `${shown.length} of ${count(lines.length, "line")}` : lines.length >= KEPT ? `the last ${count(KEPT, "line")}` : ""}
+        ${lost ? lost : wanted ? `${shown.length} of ${count(lines.length, "line")}` : isFull(lines) ? `the last ${count(lines.length, "line")}` : ""}
       </span>
     </div>
-    <${Lines} lines=${shown} sources=${sources.current} nodes=${nodes} wanted=${wanted} isOne=${Boolean(taskId)} isAtEnd=${isAtEnd} setAtEnd=${setAtEnd} empty=${empty} />
+    <${Lines} lines=${shown} sources=${sources.current} nodes=${nodes} wanted=${text} isOne=${Boolean(taskId)} isAtEnd=${isAtEnd} setAtEnd=${setAtEnd} empty=${empty} />
   </section>`;
 }
 

@@ -21,9 +21,10 @@ from cluster.features.logs.node.files import LONGEST_ENTRY_BYTES, LogFile, block
 from cluster.features.logs.steps import LineQuery
 from cluster.model.messages.logs import ALL_LINES
 from stack.engine_api.log_frames import STDERR, STDOUT
-from stack.engine_api.log_search import Line, TextFilter
+from stack.engine_api.log_search import Line, Needle, TextFilter
 
 _ENTRY_START: Final = b'{"log":"'
+_ESCAPE_IN_JSON: Final = b"\\u001b"
 _MAY_BE_ESCAPED: Final = re.compile("[\x00-\x1f\x7f<>&\u2028\u2029\ufffd]")
 _SECONDS_END: Final = len("2026-12-21T18:05:59")
 _FULL_TIME: Final = len("2026-12-21T18:05:59.123456789Z")
@@ -63,13 +64,9 @@ def selected(
 
 def decoded(block: bytes) -> list[Line]:
     """Return the lines of a block, without those that are damaged."""
-    try:
-        entries = _decoder.decode_lines(block)
-    except msgspec.DecodeError, UnicodeError:
-        entries = list(filter(None, map(_entry, block.split(b"\n"))))
     return [
         Line(_full_time(entry.time), STDERR if entry.stream == "stderr" else STDOUT, entry.log)
-        for entry in entries
+        for entry in _entries(block)
     ]
 
 
@@ -78,7 +75,7 @@ def _fitting(
 ) -> Iterator[bytes]:
     blocks = blocks_of(files, on_damage)
     if query.text:
-        blocks = _containing(blocks, query.text)
+        blocks = _containing(blocks, query.needle)
     if query.since or query.until is not None:
         until = LATEST if query.until is None else query.until
         blocks = _between(blocks, rfc3339_fixed(query.since), rfc3339_fixed(until))
@@ -99,23 +96,28 @@ def _between(blocks: Iterable[bytes], since: str, until: str) -> Iterator[bytes]
             yield b"".join(line for line in _lines(block) if since <= _time(line) <= until)
 
 
-def _containing(blocks: Iterable[bytes], text: str) -> Iterator[bytes]:
+def _containing(blocks: Iterable[bytes], needle: Needle) -> Iterator[bytes]:
     """Keep the entries of the lines that contain a text."""
-    longest = max(_MAY_BE_ESCAPED.split(text), key=len)
-    needle = longest.replace("\\", "\\\\").replace('"', '\\"').encode()
-    parts: TextFilter[bytes] = TextFilter(text)
+    longest = max(_MAY_BE_ESCAPED.split(needle.text), key=len)
+    in_json = longest.replace("\\", "\\\\").replace('"', '\\"').encode()
+    parts: TextFilter[bytes] = TextFilter(needle)
     for block in blocks:
         found = []
         if parts.is_within_line or _may_have_parts(block):
             for line in _lines(block):
                 if entry := _entry(line):
                     found += parts.feed(entry.stream, entry.log.encode(), line)
+        elif needle.ignores_case or _ESCAPE_IN_JSON in block:  # its bytes do not tell
+            if needle.is_in("\n".join([entry.log for entry in _entries(block)])):
+                found = _matching(_lines(block), needle)
         else:
-            for line in _lines_with(block, needle):
-                entry = _entry(line)
-                if entry and text in entry.log:
-                    found.append(line)
+            found = _matching(_lines_with(block, in_json), needle)
         yield b"".join(found)
+
+
+def _matching(lines: Iterable[bytes], needle: Needle) -> list[bytes]:
+    entries = ((line, _entry(line)) for line in lines)
+    return [line for line, entry in entries if entry and needle.is_in(entry.log)]
 
 
 def _may_have_parts(block: bytes) -> bool:
@@ -142,6 +144,14 @@ def _time(line: bytes) -> str:
     """Return the time of an entry, "" if it is damaged."""
     entry = _entry(line)
     return "" if entry is None else _full_time(entry.time)
+
+
+def _entries(block: bytes) -> list[_Entry]:
+    """Decode the entries of a block, without those that are damaged."""
+    try:
+        return _decoder.decode_lines(block)
+    except msgspec.DecodeError, UnicodeError:
+        return list(filter(None, map(_entry, block.split(b"\n"))))
 
 
 def _entry(line: bytes) -> _Entry | None:

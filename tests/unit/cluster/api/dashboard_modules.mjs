@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import SHOWN from "./shown_log_lines.json" with { type: "json" };
 
 Map.groupBy ??= (items, keyOf) => {
   const groups = new Map();
@@ -11,7 +12,8 @@ Map.groupBy ??= (items, keyOf) => {
 const load = (name) => import(`${process.env.PAGE}/${name}.js`);
 const { serverTime, setClock } = await load("clock");
 const { differencesOf, revisionChanges, revisionOutcomes } = await load("differences");
-const { KEPT, partsOf, readLog, withLines } = await load("log_lines");
+const { isFull, KEPT, makeJoiner, readLog, withLines } = await load("log_lines");
+const { excerptOf, partsOf, shownText } = await load("log_text");
 const { linkOf } = await load("links");
 const { needsAttention, reasonOf } = await load("attention");
 const { isSuperseded, protectionOf, volumesWithoutBackups } = await load("protection");
@@ -86,7 +88,8 @@ test("a revision says which services came, went and changed", () => {
 
 // A frame of the log, as `stack.engine_api.log_frames` makes it.
 function frame(stream, time, taskId, text) {
-  const content = new TextEncoder().encode(`${time} com.docker.swarm.node.id=n1,com.docker.swarm.task.id=${taskId} ${text}\n`);
+  const head = Buffer.from(`${time} com.docker.swarm.node.id=n1,com.docker.swarm.task.id=${taskId} `);
+  const content = Buffer.concat([head, typeof text === "string" ? Buffer.from(`${text}\n`) : text]);
   const bytes = new Uint8Array(8 + content.length);
   bytes[0] = stream;
   new DataView(bytes.buffer).setUint32(4, content.length);
@@ -125,7 +128,38 @@ test("frames that the network cuts anywhere become lines", async () => {
 test("a line of many returns is read at once", async () => {
   const line = frame(1, "2026-01-02T03:04:05.000000001Z", "t1", `${"\r".repeat(1e6)}x`);
   globalThis.fetch = async () => new Response(new Uint8Array(line));
-  for await (const { text } of readLog("/services/s/logs", {}, undefined)) assert.match(text, /\(1000001 characters\)$/);
+  for await (const { text } of readLog("/services/s/logs", {}, undefined)) assert.equal(text.length, 1000001);
+});
+
+async function linesOf(...chunks) {
+  globalThis.fetch = async () => new Response(Buffer.concat(chunks));
+  return withLines([], await Array.fromAsync(readLog("/services/s/logs", {}, undefined)));
+}
+
+test("the entries of a long line are joined, also within a character and around other lines", async () => {
+  const time = "2026-01-02T03:04:05.000000001Z";
+  const long = "日本語".repeat(6667);
+  const bytes = Buffer.from(`${long}\n`);
+  const entries = [0, 1, 2, 3].map((number) => frame(1, time, "t1", bytes.subarray(number * 16384, (number + 1) * 16384)));
+  const lines = await linesOf(entries[0], frame(2, time, "t1", "error"), frame(1, time, "t2", "other"), ...entries.slice(1));
+  assert.deepEqual(lines.map(({ text }) => text), ["error", "other", long]);
+  const ofTerminal = await linesOf(Buffer.from(`${time} com.docker.swarm.task.id=t1 ${long}\r\n`));
+  assert.deepEqual(ofTerminal.map(({ taskId, text }) => [taskId, text]), [["t1", long]]);
+});
+
+test("a character that the engine has lost at a join leaves one sign", () => {
+  const join = makeJoiner();
+  join("t1", Buffer.from(`${"a".repeat(16383)}\ufffd`), {});
+  assert.equal(join("t1", Buffer.from("\ufffd\ufffd本\n"), {}).text, `${"a".repeat(16383)}\ufffd本`);
+});
+
+test("an endless line is shown as it grows, within bounded memory", () => {
+  const join = makeJoiner();
+  const entry = Buffer.alloc(16384, "x");
+  const lines = withLines([], Array.from({ length: 65 }, () => join("t1", entry, { at: 1 })));
+  assert.deepEqual(lines.map(({ text }) => text.length), [64 * 16384, 16384]);
+  const many = withLines([], Array(100).fill(lines[0]));
+  assert.deepEqual([many.length, isFull(many), isFull(lines)], [Math.ceil(KEPT / 64), true, false]);
 });
 
 test("lines of all tasks are in the order of time, and no more than the newest are kept", () => {
@@ -143,6 +177,49 @@ test("colours of terminals become looks, and other sequences nothing", () => {
     { text: "b", look: "ansi-1 strong" },
     { text: "c", look: "" },
   ]);
+});
+
+test("no escape code removes text or leaves a rest", () => {
+  for (const [printed, shown] of Object.entries(SHOWN)) assert.equal(shownText(`<${printed}>`), `<${shown}>`);
+});
+
+test("a colour of several numbers becomes the nearest basic one", () => {
+  const looks = {
+    "38;5;31": "ansi-6",
+    "38;5;21": "ansi-4",
+    "38:5:196": "ansi-1",
+    "38;5;9;1": "ansi-1 strong",
+    "38;2;0;200;31": "ansi-2",
+    "1;38;2;0;200;31": "ansi-2 strong",
+    "38:2::200:200:0": "ansi-3",
+    "38;2;120;121;122": "ansi-0",
+    "48;5;31": "",
+    "48;2;1;2;31;32": "ansi-2",
+    "31;": "",
+  };
+  for (const [code, look] of Object.entries(looks)) assert.equal(partsOf(`\x1b[${code}mx`)[0].look, look, code);
+});
+
+const marksOf = ({ parts }) => parts.filter(({ isMatch }) => isMatch).map(({ text }) => text);
+
+test("a match is marked across colours, in any case of its letters", () => {
+  assert.deepEqual(marksOf(excerptOf("a level=\x1b[31merror\x1b[0m b", "LEVEL=Err", 100)), ["level=", "err"]);
+  assert.deepEqual(marksOf(excerptOf("İß 😀 Größe.", "GRÖSSE", 100)), ["Größe"]);
+});
+
+test("a long line is cut around its match, and never within a character", () => {
+  const line = `${"😀".repeat(3000)} needle`;
+  for (const wanted of ["", "needle"]) {
+    const excerpt = excerptOf(line, wanted, 4001);
+    assert.deepEqual([excerpt.isCutBefore, excerpt.isCutAfter, marksOf(excerpt)], wanted ? [true, false, [wanted]] : [false, true, []]);
+    assert.ok(excerpt.parts.every(({ text }) => text.isWellFormed()));
+  }
+});
+
+test("thousands of matches make few parts, and lose no text", () => {
+  const { parts } = excerptOf("x".repeat(50_000), "x", Infinity);
+  assert.ok(parts.length < 200);
+  assert.equal(parts.map(({ text }) => text).join("").length, 50_000);
 });
 
 const NOW = Date.parse("2026-01-02T12:00:00Z");

@@ -16,6 +16,8 @@ from cluster.features.logs.node.files import BLOCK_BYTES
 from cluster.features.logs.record import LogRecord
 from cluster.features.logs.steps import LineQuery
 from cluster.model.units import SECOND_NS
+from stack.engine.log_lines import LogLine
+from stack.features.logs.matches import Matching
 from tests.unit.cluster.features.logs.numbered_lines import entry, numbered
 
 KEPT = LogRecord(format=1, container_id="c1", stack="shop")
@@ -70,6 +72,37 @@ def test_rotated_files_are_one_log_before_and_after_compression(logs: Logs) -> N
 def test_a_text_is_found_whatever_json_makes_of_it(logs: Logs, text: str) -> None:
     logs.keep(entry("other\n") + entry(f"x{text}y\n") + entry("other\n"))
     assert logs.read(text=text) == [f"x{text}y\n"]
+
+
+SHOWN = json.loads((Path(__file__).parents[2] / "api/shown_log_lines.json").read_text())
+"""Printed lines, and what the dashboard shows of each."""
+
+
+@pytest.mark.parametrize(("printed", "shown"), SHOWN.items())
+def test_a_line_is_found_by_what_the_dashboard_shows(logs: Logs, printed: str, shown: str) -> None:
+    line = f"<{printed}>\n"
+    logs.keep(entry("other\n") + entry(line))
+    assert logs.read(text=f"<{shown}>") == [line]
+    assert Matching((f"<{shown}>", "else")).fits([LogLine("", "", "", "", line.encode(), False)])
+
+
+def test_a_colour_code_is_found_only_with_its_escape_character(logs: Logs) -> None:
+    logs.keep(entry("\x1b[31mred\n") + entry("plain\n"))
+    assert logs.read(text="31m") == []
+    assert logs.read(text="\x1b[31m") == ["\x1b[31mred\n"]
+
+
+@pytest.mark.parametrize("text", ["error", "GRÖSSE", "οδοσ"])
+def test_the_case_of_letters_is_ignored_on_request(logs: Logs, text: str) -> None:
+    logs.keep(entry("other\n") + entry("ERROR größe ΟΔΟΣ\n"))
+    assert logs.read(text=text) == []
+    assert logs.read(text=text, ignores_case=True) == ["ERROR größe ΟΔΟΣ\n"]
+
+
+def test_a_text_is_found_across_a_join_within_a_colour_code(logs: Logs) -> None:
+    parts = ["a" * 16375 + "level=\x1b[3", "1merror\n"]
+    logs.keep(b"".join(map(entry, parts)))
+    assert logs.read(text="LEVEL=error", ignores_case=True) == parts
 
 
 @pytest.mark.parametrize("before", [0, 700, 850])
