@@ -102,6 +102,9 @@ class LogReader:
             begin = line.find(b" ", match.end()) + 1 if self._has_details else match.end()
             end = begin + PART_BYTES
             if not _TIMESTAMP.match(line, end):
+                # A part grows where json-file replaces bytes, as those of a character at its end.
+                end = line.find(match.group(), end)
+            if end < 0:
                 break
             parts.append(line[:end])
             line = line[end:]

@@ -65,6 +65,14 @@ def test_timestamps_inside_of_a_long_terminal_line_are_removed(details: bytes, e
         assert {line.timestamp for line in lines} == {1_000_000_000}
 
 
+def test_timestamps_are_removed_where_the_engine_has_replaced_a_split_character() -> None:
+    text = "日本語".encode() * 6667 + b"\n"
+    cut = (text[at : at + PART_BYTES] for at in range(0, len(text), PART_BYTES))
+    parts = [part.decode(errors="replace").encode() for part in cut]
+    log = b"".join(b"1970-01-01T00:00:01Z " + part for part in parts)
+    assert [line.data for line in _fed(LogReader(TASK, has_terminal=True), log)] == parts
+
+
 @pytest.mark.parametrize(
     ("content", "details", "data"),
     [
