@@ -6,7 +6,7 @@
 from typing import TYPE_CHECKING, Any
 
 import click
-from click.shell_completion import CompletionItem
+lazy from click.shell_completion import CompletionItem
 
 from stack.cli.commands import (
     EPILOG,

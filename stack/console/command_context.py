@@ -11,8 +11,8 @@ import os
 import time
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
-from shlex import join
 from typing import TYPE_CHECKING, Any
+lazy from shlex import join
 
 import click
 

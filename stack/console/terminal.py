@@ -7,7 +7,7 @@ import json
 import os
 import sys
 from typing import Final, TextIO
-from unicodedata import combining, east_asian_width
+lazy from unicodedata import combining, east_asian_width
 
 from stack.deploy.secrets.hidden_values import document_without_hidden, without_hidden
 

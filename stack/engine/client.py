@@ -7,21 +7,21 @@ with NotFound. An update raises OutOfSequence if its `version` is not the curren
 The lease of a stack is its deployment lock, which expires unless its holder renews it.
 """
 
-import base64
 import json
 import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote
+lazy import base64
 
 from stack.engine.connection import Connection
-from stack.engine.containers import Containers
 from stack.engine.endpoint import GET_A_CLUSTER
 from stack.engine.payloads import FileKind, Json, Named, Network, Node, Service, Task
 from stack.engine_api import well_known
 from stack.engine_api.docker_phrases import PAGE_NOT_FOUND
 from stack.errors import EngineError, NotFound, NotStackd, OutOfSequence, StackError
+lazy from stack.engine.containers import Containers
 
 if TYPE_CHECKING:
     from stack.engine.log_lines import LogLine

@@ -9,7 +9,6 @@ Reads, and writes that say so, are repeated when an election cuts them off (`Con
 This module matches text of Docker Swarm.
 """
 
-import copy
 import json
 import os
 import re
@@ -23,6 +22,7 @@ from socket import socket
 from threading import RLock
 from typing import TYPE_CHECKING, Any, Self
 from urllib.parse import quote, urlencode
+lazy import copy
 
 from stack.engine.endpoint import (
     DOCKER_SOCKET,

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     Stream = socket | RawStream
 
 MAX_HEAD_BYTES: Final = 64 * 1024
-_CHUNK_BYTES: Final = 256 * 1024
+_CHUNK_BYTES: Final = 64 * 1024
 _SHOWN_LENGTH: Final = 120
 """An error message quotes so much of an invalid message, which is enough to recognize it."""
 

@@ -6,8 +6,8 @@ its request has the user's *consent*, which names the thing that is lost.
 """
 
 from collections.abc import Iterable, Mapping
-from shlex import join
 from typing import Any, Final, Literal, NamedTuple
+lazy from shlex import join
 
 LossKind = Literal[
     "data",  # a service no longer gets what it has written

@@ -17,19 +17,24 @@ from stack.cli.stacks.container_states import (
 )
 from stack.console.command_context import pass_client
 from stack.console.option_groups import default_flag
-from stack.console.output.listings import SERVICE_COLUMNS, service_rows, show_schedules, show_tasks
 from stack.console.output.rows import WORDS
 from stack.console.output.tables import Listing, date_and_time, list_options
 from stack.console.project_choice import stack_argument
-from stack.console.service_names import find_service
 from stack.console.stack_or_services import names_argument, refuse_service, stack_and_services
 from stack.console.terminal import say
-from stack.deploy.waiting.schedule_status import is_scheduled
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Service
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.errors import StackError, UsageError
 from stack.translate.object_names import stack_label
+lazy from stack.console.output.listings import (
+    SERVICE_COLUMNS,
+    service_rows,
+    show_schedules,
+    show_tasks,
+)
+lazy from stack.console.service_names import find_service
+lazy from stack.deploy.waiting.schedule_status import is_scheduled
 
 _MOST_NAMES = 3
 _UPDATES = {

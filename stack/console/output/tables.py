@@ -10,10 +10,10 @@ import click
 
 from stack.console.option_groups import option_group
 from stack.console.output.rows import WORDS, Columns, Row, is_table
-from stack.console.output.terminal_table import AGO, UNDER_A_SECOND, terminal_table
 from stack.console.terminal import ellipsis, harmless, one_line, say, size, text_width
 from stack.engine_api.wording import counted
 from stack.errors import UsageError
+lazy from stack.console.output.terminal_table import AGO, UNDER_A_SECOND, terminal_table
 
 _SHORT_ID_LENGTH: Final = 12
 """Docker's client shows as many characters of an ID."""
