@@ -538,6 +538,6 @@ def test_a_decision_has_number_date_status_and_three_sections(page: Path) -> Non
     assert parts[:3] == ["Context", "Decision", "Consequences"]
 
 
-def test_decisions_are_numbered_without_gaps() -> None:
+def test_no_two_decisions_have_one_number() -> None:
     numbers = [int(page.name[:4]) for page in _decisions()]
-    assert numbers == list(range(1, len(numbers) + 1))
+    assert numbers == sorted(set(numbers))

@@ -52,7 +52,7 @@ async def test_a_view_is_sent_completely(tmp_path: Path) -> None:
     ) as asked:
         assert client.is_available()
         assert await client.put_view(VIEW) == {"front": "no address"}
-    assert asked == [b"PUT /view HTTP/1.0 " + msgspec.json.encode(VIEW)]
+    assert asked == [b"PUT /view HTTP/1.1 " + msgspec.json.encode(VIEW)]
 
 
 async def test_the_stored_view_is_returned(tmp_path: Path) -> None:
