@@ -1,19 +1,16 @@
-"""Writes one response to a scrape, in Prometheus's text format 0.0.4.
+"""Gathers the values of one scrape, which prometheus-client writes in Prometheus's text format.
 
-Format: https://prometheus.io/docs/instrumenting/exposition_formats/
+The library is imported at the first scrape, as many nodes are never scraped.
 """
 
-import functools
 from typing import Final, Literal, NamedTuple
+
+lazy from prometheus_client import core, generate_latest
 
 from cluster.metrics.histogram import Histogram
 from cluster.model.messages.loop_times import Durations
 
-_CACHED_LABEL_SETS: Final = 64  # a container has the same labels in twenty metrics
-
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
-
-_ESCAPED: Final = str.maketrans({"\\": r"\\", "\n": r"\n", '"': r"\""})
 
 Kind = Literal["counter", "gauge", "histogram"]
 
@@ -43,10 +40,11 @@ def histogram(name: str, text: str, *labels: str) -> Metric:
 
 
 class MetricsPage:
-    """The values of one scrape, by metric."""
+    """The values of one scrape, by metric; a collector in the library's terms."""
 
     def __init__(self) -> None:
-        self._lines: dict[Metric, list[str]] = {}
+        self._values: dict[Metric, core.CounterMetricFamily | core.GaugeMetricFamily] = {}
+        self._histograms: dict[Metric, core.HistogramMetricFamily] = {}
 
     def add(self, metric: Metric, value: float, *labels: str) -> None:
         """Add a value.
@@ -56,38 +54,26 @@ class MetricsPage:
             value: in the metric's unit.
             labels: the values of its labels, in their order; any text.
         """
-        line = f"{metric.name}{_braces(metric.labels, labels)} {_number(value)}"
-        self._lines.setdefault(metric, []).append(line)
+        assert len(labels) == len(metric.labels)
+        if metric not in self._values:
+            is_counter = metric.kind == "counter"
+            family = core.CounterMetricFamily if is_counter else core.GaugeMetricFamily
+            self._values[metric] = family(metric.name, metric.text, labels=metric.labels)
+        # The name of a device need not be UTF-8, and the library would then write no page at all.
+        encodable = [label.encode(errors="replace").decode() for label in labels]
+        self._values[metric].add_metric(encodable, value)
 
     def add_histogram(self, metric: Metric, histogram: Histogram | Durations, *labels: str) -> None:
         """Add the buckets, the sum and the count of a histogram."""
-        lines = self._lines.setdefault(metric, [])
-        counts = histogram.cumulative()
-        names = (*metric.labels, "le")
-        for bound, count in zip((*histogram.bounds, "+Inf"), counts, strict=True):
-            lines.append(f"{metric.name}_bucket{_braces(names, (*labels, str(bound)))} {count}")
-        braces = _braces(metric.labels, labels)
-        lines.append(f"{metric.name}_sum{braces} {_number(histogram.total_s)}")
-        lines.append(f"{metric.name}_count{braces} {counts[-1]}")
+        empty = core.HistogramMetricFamily(metric.name, metric.text, labels=metric.labels)
+        bounds = [*map(str, histogram.bounds), "+Inf"]
+        buckets = list(zip(bounds, histogram.cumulative(), strict=True))
+        self._histograms.setdefault(metric, empty).add_metric(labels, buckets, histogram.total_s)
+
+    def collect(self) -> list[core.Metric]:
+        """Return the metrics that have values."""
+        return [*self._values.values(), *self._histograms.values()]
 
     def text(self) -> bytes:
         """Return the page; two pages without a metric in common can be joined."""
-        lines = []
-        for metric, samples in self._lines.items():
-            lines.append(f"# HELP {metric.name} {metric.text}")
-            lines.append(f"# TYPE {metric.name} {metric.kind}")
-            lines += samples
-        return "".join(f"{line}\n" for line in lines).encode(errors="replace")
-
-
-@functools.lru_cache(maxsize=_CACHED_LABEL_SETS)
-def _braces(names: tuple[str, ...], values: tuple[str, ...]) -> str:
-    if not names:
-        assert not values
-        return ""
-    pairs = zip(names, values, strict=True)
-    return "{" + ",".join(f'{name}="{value.translate(_ESCAPED)}"' for name, value in pairs) + "}"
-
-
-def _number(value: float) -> str:
-    return str(int(value)) if value == int(value) else repr(float(value))
+        return generate_latest(self)

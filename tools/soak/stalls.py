@@ -32,7 +32,7 @@ WRITE_TIMEOUT_S = 60.0  # what `stack` waits for a response
 FORMING_S = 60.0
 
 _BUCKET = re.compile(
-    r'stackyard_event_loop_(delay|busy)_seconds_bucket\{process="stackd",le="(.+)"\} (\d+)'
+    r'stackyard_event_loop_(delay|busy)_seconds_bucket\{le="(.+)",process="stackd"\} (\S+)'
 )
 _FAILURES = (OSError, LabError, http.client.HTTPException)
 
@@ -87,7 +87,7 @@ class Manager:
     def longest_stall(self) -> str:
         """Return bounds of the loop's longest CPU time and delay since the last call."""
         found = _BUCKET.findall(self._metrics())
-        buckets = Counter({(kind, float(bound)): int(count) for kind, bound, count in found})
+        buckets = Counter({(kind, float(bound)): float(count) for kind, bound, count in found})
         new = buckets - self._buckets
         self._buckets = buckets
         bounds = []

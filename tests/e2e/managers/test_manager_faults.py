@@ -107,8 +107,8 @@ def test_a_cluster_recovers_from_the_loss_of_two_managers(group: ManagerGroup, h
         # What is asked of the node itself is answered, and what runs goes on.
         assert group.swarm_state(kept)["ControlAvailable"]
         _, metrics = group.answer(kept, "GET", "/metrics")
-        assert "\nstackyard_raft_has_leader 0\n" in metrics
-        assert "\nswarm_manager_services_total 1\n" in metrics
+        assert "\nstackyard_raft_has_leader 0.0\n" in metrics
+        assert "\nswarm_manager_services_total 1.0\n" in metrics
         assert group.container_ids() == before
     wait_for("one leader", lambda: one_leads(group))
     group.asked = group.leader()

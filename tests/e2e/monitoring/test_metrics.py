@@ -11,8 +11,7 @@ from typing import Any
 
 import pytest
 
-from cluster.metrics import of_containers, of_leader, of_managers, of_nodes
-from tests.support.declared_metrics import declared_metrics
+from tests.support.declared_metrics import all_metrics, page_of_all_metrics
 from tools.lab.cluster import HOSTS, MANAGER, Cluster, wait_for
 from tools.lab.host import ROOT, kill
 from tools.lab.programs import tool
@@ -222,11 +221,7 @@ def test_prometheus_scrapes_every_node_and_dashboards_have_series(
         for panel in json.loads(dashboard)["panels"]
         for target in panel.get("targets", ())
     ]
-    metrics = {
-        one.name + ("_count" if one.kind == "histogram" else "")
-        for module in (of_nodes, of_containers, of_managers, of_leader)
-        for one in declared_metrics(module)
-    }
+    metrics = {one.name + ("_count" if one.kind == "histogram" else "") for one in all_metrics()}
     with as_documented(cluster, tmp_path):
         file = cluster.compose_file(STACK)
         cluster.stack("deploy", "-c", file, "--stable", "0", "--resolve-image", "never", "shop")
@@ -266,3 +261,16 @@ def test_alerts_fire_in_their_cases() -> None:
         capture_output=True, text=True, timeout=60, check=False,
     )  # fmt: skip
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_promtool_accepts_all_metrics() -> None:
+    """It only remarks on the style of five names that are Docker's, and which dashboards use."""
+    program = tool("prometheus") / "usr/bin/promtool"
+    done = subprocess.run(
+        [program, "check", "metrics"],
+        input=page_of_all_metrics(), capture_output=True, timeout=60, check=False,
+    )  # fmt: skip
+    assert (done.stdout + done.stderr).decode().splitlines() == [
+        f'swarm_manager_{kind}_total non-counter metrics should not have "_total" suffix'
+        for kind in ("configs", "networks", "secrets", "services", "tasks")
+    ]

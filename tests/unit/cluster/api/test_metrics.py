@@ -39,13 +39,13 @@ async def scrape(client: Client, encoding: str = "identity") -> list[str]:
 
 async def test_a_manager_shows_the_cluster_and_its_engine(with_engine: Client) -> None:
     await with_engine("POST", "/swarm/init", golden("swarm-init-request"))
-    assert "swarm_manager_services_total 0" in await scrape(with_engine, "gzip")
+    assert "swarm_manager_services_total 0.0" in await scrape(with_engine, "gzip")
     await with_engine("POST", "/services/create", SERVICE)
     shown = await scrape(with_engine)
-    assert "swarm_manager_services_total 1" in shown
-    assert 'stackyard_service_replicas_wanted{service="web",stack=""} 2' in shown
-    assert "stackyard_engine_up 1" in shown
-    assert "swarm_node_manager 1" in shown
+    assert "swarm_manager_services_total 1.0" in shown
+    assert 'stackyard_service_replicas_wanted{service="web",stack=""} 2.0' in shown
+    assert "stackyard_engine_up 1.0" in shown
+    assert "swarm_node_manager 1.0" in shown
 
 
 async def test_a_node_without_state_or_engine_shows_its_own_metrics(
@@ -53,8 +53,8 @@ async def test_a_node_without_state_or_engine_shows_its_own_metrics(
 ) -> None:
     for _ in ("in no cluster", "as a worker"):
         shown = await scrape(api)
-        assert "stackyard_engine_up 0" in shown
-        assert "swarm_node_manager 0" in shown
+        assert "stackyard_engine_up 0.0" in shown
+        assert "swarm_node_manager 0.0" in shown
         assert not any(line.startswith(("swarm_manager", "engine_daemon")) for line in shown)
         local_node.become_worker()
 
@@ -85,7 +85,7 @@ async def test_an_address_for_metrics_serves_nothing_else(tmp_path: Path) -> Non
             assert answer.status == 404
         async with session.get("/metrics") as answer:
             assert answer.status == 200
-            assert "swarm_node_manager 0" in await answer.text()
+            assert "swarm_node_manager 0.0" in await answer.text()
             assert answer.headers["Connection"] == "close"
 
 
@@ -162,6 +162,6 @@ def test_a_hanging_engine_does_not_delay_the_other_metrics(tmp_path: Path) -> No
             asyncio.timeout(9),
         ):
             shown = await scrape(client)
-        assert {"stackyard_engine_up 0", "swarm_node_manager 0"} <= set(shown)
+        assert {"stackyard_engine_up 0.0", "swarm_node_manager 0.0"} <= set(shown)
 
     run_virtual(run())

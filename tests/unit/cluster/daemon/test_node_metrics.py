@@ -72,8 +72,8 @@ async def test_a_manager_shows_its_log_its_certificates_and_its_counters(
             running.cancel()
 
     node_id = membership.node_id
-    assert shown[f'swarm_node_info{{swarm_id="{membership.cluster_id}",node_id="{node_id}"}}'] == 1
-    assert f'node_meta{{node_id="{node_id}",node_name="one",' in " ".join(shown)
+    assert shown[f'swarm_node_info{{node_id="{node_id}",swarm_id="{membership.cluster_id}"}}'] == 1
+    assert f',node_id="{node_id}",node_name="one"}}' in " ".join(shown)
     assert (before["swarm_manager_leader"], shown["swarm_manager_leader"]) == (0, 1)
     assert (before["stackyard_raft_has_leader"], shown["stackyard_raft_has_leader"]) == (0, 1)
     assert shown["stackyard_raft_applied_index"] > before["stackyard_raft_applied_index"]
@@ -127,5 +127,5 @@ async def test_both_daemons_show_how_late_their_event_loop_runs(tmp_path: Path) 
     add_networks(page, counters)
     shown = values(page)
     assert shown['stackyard_event_loop_delay_seconds_count{process="stackd"}'] == 0
-    assert shown['stackyard_event_loop_delay_seconds_bucket{process="stack-netd",le="1.0"}'] == 7
+    assert shown['stackyard_event_loop_delay_seconds_bucket{le="1.0",process="stack-netd"}'] == 7
     assert shown['stackyard_event_loop_busy_seconds_sum{process="stack-netd"}'] == 2

@@ -25,6 +25,7 @@ NEVER = {
     "yaml",
     "jsonschema",
     "tabulate",
+    "prometheus_client",
     "click.testing",
 }
 LATER = {

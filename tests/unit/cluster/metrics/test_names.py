@@ -2,14 +2,9 @@
 
 import re
 
-from cluster.metrics import of_containers, of_leader, of_managers, of_nodes
-from tests.support.declared_metrics import declared_metrics
+from tests.support.declared_metrics import all_metrics, page_of_all_metrics
 
-METRICS = [
-    one
-    for module in (of_nodes, of_containers, of_managers, of_leader)
-    for one in declared_metrics(module)
-]
+METRICS = all_metrics()
 
 
 def test_names_are_unique_and_valid() -> None:
@@ -26,3 +21,9 @@ def test_names_follow_the_conventions_of_prometheus() -> None:
         if metric.name.startswith("stackyard_"):
             assert metric.name.endswith("_total") == (metric.kind == "counter"), metric.name
             assert metric.kind != "histogram" or metric.name.endswith("_seconds")
+
+
+def test_a_page_has_the_declared_names_and_types_and_no_others() -> None:
+    """The library would append `_total` to the name of a counter that lacks it."""
+    types = re.findall(r"(?m)^# TYPE (\w+) (\w+)$", page_of_all_metrics().decode())
+    assert sorted(types) == sorted((metric.name, metric.kind) for metric in METRICS)

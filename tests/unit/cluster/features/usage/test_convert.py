@@ -1,10 +1,11 @@
 """Container metrics have the names and labels of cAdvisor, so that its dashboards work."""
 
-import re
 from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
+from prometheus_client.parser import text_string_to_metric_families
+from prometheus_client.samples import Sample
 
 from cluster.features.usage.convert import add_usage
 from cluster.features.usage.node.reader import RunningContainer, UsageReader
@@ -22,6 +23,13 @@ from tests.unit.cluster.features.usage.recorded_hosts import (
 from tools.support.builders import make_service, make_task
 
 
+def samples(page: MetricsPage, name: str, of: str) -> list[Sample]:
+    """Return what a page's text says of a metric and a control group."""
+    families = text_string_to_metric_families(page.text().decode())
+    found = (sample for family in families for sample in family.samples)
+    return [one for one in found if one.name == f"container_{name}" and one.labels["id"] == of]
+
+
 def test_a_container_has_the_labels_that_dashboards_group_by() -> None:
     task = make_task("t1", make_service("shop_web"), slot=2, node="n1")
     task = replace(task, service_labels={NAMESPACE_LABEL: "shop"})
@@ -30,21 +38,26 @@ def test_a_container_has_the_labels_that_dashboards_group_by() -> None:
     page = MetricsPage()
     host = HostCounters(received_bytes=9)
     add_usage(page, UsageCounters(at=7.0, host=host, tasks=(counted, removed)), {task.id: task})
-    lines = page.text().decode().splitlines()
-    labels = (
-        'id="/docker/c1",name="shop_web.2.t1",image="web:1",'
-        'container_label_com_docker_swarm_node_id="n1",'
-        'container_label_com_docker_swarm_service_id="shop_web",'
-        'container_label_com_docker_swarm_service_name="shop_web",'
-        'container_label_com_docker_swarm_task_id="t1",'
-        'container_label_com_docker_swarm_task_name="shop_web.2.t1",'
-        'container_label_com_docker_stack_namespace="shop"'
-    )
-    assert f'container_cpu_usage_seconds_total{{{labels},cpu="total"}} 1.5' in lines
-    assert f"container_last_seen{{{labels}}} 7" in lines
-    assert f'container_tasks_state{{{labels},state="all"}} 3' in lines
-    assert any(line.startswith('container_network_receive_bytes_total{id="/",') for line in lines)
-    assert "c0" not in "".join(lines)
+    labels = {
+        "id": "/docker/c1",
+        "name": "shop_web.2.t1",
+        "image": "web:1",
+        "container_label_com_docker_swarm_node_id": "n1",
+        "container_label_com_docker_swarm_service_id": "shop_web",
+        "container_label_com_docker_swarm_service_name": "shop_web",
+        "container_label_com_docker_swarm_task_id": "t1",
+        "container_label_com_docker_swarm_task_name": "shop_web.2.t1",
+        "container_label_com_docker_stack_namespace": "shop",
+    }
+    for name, more_labels, value in (
+        ("cpu_usage_seconds_total", {"cpu": "total"}, 1.5),
+        ("last_seen", {}, 7),
+        ("tasks_state", {"state": "all"}, 3),
+    ):
+        [sample] = samples(page, name, "/docker/c1")
+        assert (sample.labels, sample.value) == (labels | more_labels, value)
+    assert samples(page, "network_receive_bytes_total", "/")
+    assert b"c0" not in page.text()
 
 
 @pytest.mark.parametrize(
@@ -71,11 +84,8 @@ def test_traffic_and_disks_are_shown_by_device(
     running = RunningContainer(task.id, CONTAINER, PID)
     add_usage(page, UsageReader(tmp_path).read([running], str(tmp_path), 7.0), {task.id: task})
 
-    def shown(metric: str, of: str, label: str) -> dict[str, int]:
-        line = rf'^container_{metric}{{id="{of}",.*,{label}="(.*)"}} (\d+)$'
-        return {
-            key: int(value) for key, value in re.findall(line, page.text().decode(), re.MULTILINE)
-        }
+    def shown(metric: str, of: str, label: str) -> dict[str, float]:
+        return {sample.labels[label]: sample.value for sample in samples(page, metric, of)}
 
     container, received = f"/docker/{CONTAINER}", "network_receive_bytes_total"
     assert shown(received, container, "interface") == {"eth0": 6204, "eth1": 100}
@@ -92,5 +102,5 @@ def test_very_many_interfaces_are_shown_as_their_sum(tmp_path: Path) -> None:
     running = RunningContainer(task.id, CONTAINER, PID)
     add_usage(page, UsageReader(tmp_path).read([running], "", 7.0), {task.id: task})
 
-    line = r'^container_network_receive_bytes_total{id="/docker/.*} (\d+)$'
-    assert re.findall(line, page.text().decode(), re.MULTILINE) == [str(6204 + 100 + 100)]
+    [sample] = samples(page, "network_receive_bytes_total", f"/docker/{CONTAINER}")
+    assert sample.value == 6204 + 100 + 100
