@@ -13,6 +13,7 @@ from cluster.errors import InvalidArgument
 from cluster.model.networks.attachment import PlainEndpoint
 from cluster.model.tasks.task import Task, TaskStatus, UnsafeDatabase
 from cluster.rpc.messages import SessionRequest
+from stack.engine_api.wording import BINARY, format_size
 
 LARGEST_DESCRIPTION_BYTES: Final = 256 * 1024
 
@@ -33,7 +34,7 @@ def check_description(request: SessionRequest) -> None:
     if size > LARGEST_DESCRIPTION_BYTES:
         most = LARGEST_DESCRIPTION_BYTES >> 10
         raise InvalidArgument(
-            f"the node's description has {size >> 10} KiB, the limit is {most} KiB:"
+            f"the node's description has {format_size(size, BINARY)}, the limit is {most} KiB:"
             " give its engine fewer or shorter labels and resources"
         )
 

@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple
 
 from cluster.model.images.image_origin import CONTAINERD_STORE
 from cluster.model.volumes.room import reserve_bytes, reserve_inodes
+from stack.engine_api.wording import format_size
 
 RELIEF: Final = 1.25
 """A disk that was nearly full stays so until this many reserves are free."""
@@ -90,8 +91,8 @@ class Disk(NamedTuple):
 
     def __str__(self) -> str:
         text = (
-            f"the disk of {self.directory} has {self.free_bytes // 1_000_000} MB free, of which "
-            f"{self.reserve_bytes // 1_000_000} MB must stay free"
+            f"the disk of {self.directory} has {format_size(self.free_bytes)} free, of which "
+            f"{format_size(self.reserve_bytes)} must stay free"
         )
         if self.total_inodes:
             text += f", and {self.free_inodes} free inodes, of which {self.reserve_inodes} must"

@@ -53,6 +53,7 @@ from cluster.rpc.server import RpcServer
 from cluster.rpc.settings import MAX_MESSAGE_BYTES
 from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup
+from stack.engine_api.wording import BINARY, format_size
 
 INSTALL_TIMEOUT_S: Final = 30.0
 """Includes the time to write the snapshot to disk after its last chunk."""
@@ -281,7 +282,7 @@ class RaftPeers:
         self._admit_sender(caller, request.sender, request.to, request.sender_addr)
         if request.total > MAX_MESSAGE_BYTES:
             raise InvalidArgument(
-                f"the batch has {request.total >> 20} MiB; the limit is "
+                f"the batch has {format_size(request.total, BINARY)}; the limit is "
                 f"{MAX_MESSAGE_BYTES >> 20} MiB"
             )
         buffer = self._buffer_of(request.sender, request.number, request)

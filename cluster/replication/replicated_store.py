@@ -52,6 +52,7 @@ from cluster.store.change import Change, Created, Deleted, Updated
 from cluster.store.codec import decode_entry, decode_snapshot, encode_entry, encode_snapshot
 from cluster.store.state import Admission, ClusterState
 from cluster.store.transaction import Committed, Transaction
+from stack.engine_api.wording import BINARY, format_size
 
 MAX_ENTRY_BYTES: Final = MAX_MESSAGE_BYTES * 3 // 4
 """An entry that exceeds a message to the other managers would block all later ones. The rest of the
@@ -352,8 +353,8 @@ class ReplicatedStore:
         entry = encode_entry(changes, transaction.state)
         if len(entry) > MAX_ENTRY_BYTES:
             raise InvalidArgument(
-                f"the changes have {len(entry) >> 20} MiB; the limit for one request is "
-                f"{MAX_ENTRY_BYTES >> 20} MiB"
+                f"the changes have {format_size(len(entry), BINARY)}; the limit for one request "
+                f"is {MAX_ENTRY_BYTES >> 20} MiB"
             )
         index = self.driver.propose(entry, self._leading_term)
         # The transaction's state has the changes, but still the old revision.

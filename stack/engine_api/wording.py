@@ -1,17 +1,35 @@
 """Formats byte sizes, numbers of things and long lists of names for client and daemon."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from typing import Final, NamedTuple
 
-_ROUNDS_TO_1000 = 999.5  # from here on, three digits would show as 1e+03
+
+class SizeStyle(NamedTuple):
+    """How `format_size` writes a size."""
+
+    units: Mapping[str, int]  # the bytes of each, ascending
+    digits: str  # the format of the number; bytes are always whole
+    next_unit_from: float
 
 
-def format_size(size_bytes: float) -> str:
-    """Return a size with three digits, in units of 1000 as Docker shows it: "12.3 MB"."""
-    for unit in ("B", "kB", "MB", "GB"):
-        if abs(size_bytes) < _ROUNDS_TO_1000:
-            return f"{size_bytes:.3g} {unit}"
-        size_bytes /= 1000
-    return f"{size_bytes:.3g} TB"
+DECIMAL: Final = SizeStyle(
+    {"B": 1, "kB": 10**3, "MB": 10**6, "GB": 10**9, "TB": 10**12}, ".3g", 999.5
+)
+"""As Docker shows images and volumes: "12.3 MB". From 999.5 on, three digits would be 1e+03."""
+
+BINARY: Final = SizeStyle(
+    {"B": 1, "KiB": 2**10, "MiB": 2**20, "GiB": 2**30, "TiB": 2**40}, ".1f", 1024
+)
+"""As Docker shows memory, and beside limits that are powers of two: "5.3 MiB"."""
+
+
+def format_size(size_bytes: float, style: SizeStyle = DECIMAL) -> str:
+    """Return a size with its unit."""
+    *smaller, largest = style.units
+    numbers = {unit: size_bytes / unit_bytes for unit, unit_bytes in style.units.items()}
+    unit = next((unit for unit in smaller if abs(numbers[unit]) < style.next_unit_from), largest)
+    digits = ".0f" if unit == "B" else style.digits
+    return f"{numbers[unit]:{digits}} {unit}"
 
 
 def name_some(names: Iterable[str], most: int) -> str:

@@ -16,6 +16,7 @@ from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Node, node_name
 from stack.engine_api.kept_reasons import BEFORE_SHRINKING
 from stack.engine_api.spare_volumes import spare_volumes
+from stack.engine_api.wording import format_size
 from stack.errors import NotFound, StackError, Unavailable, UsageError
 from stack.hosts.destination import (
     SSH_LABEL,
@@ -295,7 +296,7 @@ def _report_volumes_with_data(host: Host, listed: Json, node_id: str | None) -> 
     for name, kb in sizes_kb.items():
         services = ", ".join(services_of.get(name, ()))
         owners = f" of {services}" if services else ""
-        host.say(f"volume {name} has {kb:,} kB{owners}")
+        host.say(f"volume {name} has {format_size(kb * 1024)}{owners}")
     return list(sizes_kb)
 
 

@@ -18,6 +18,7 @@ from stack.compose.types import Compose, FileObject, FileReference, Mount, Servi
 from stack.engine_api.extensions import ProjectFile, VolumeFill
 from stack.engine_api.host_paths import held_paths_labels, is_within, normal_path
 from stack.engine_api.project_files import ARCHIVE_LABEL, MOST_BYTES, TARGETS, pack
+from stack.engine_api.wording import BINARY, format_size
 from stack.project_files.content import Content
 from stack.project_files.layout import IF_ON_HOSTS, Delivery, InVolume, Layout, OnHost
 from stack.project_files.names import EMPTY, archive_key, secret_name
@@ -34,7 +35,7 @@ def mounted(layout: Layout) -> Compose:
     if sum(sizes.values()) > MOST_BYTES:
         use = archives.uses[max(sizes, key=sizes.__getitem__)]
         text = f"the mounted files of a stack may have {MOST_BYTES >> 20} MiB together, and these"
-        text += f" have {sum(sizes.values()) / 2**20:.1f} MiB, most of it here"
+        text += f" have {format_size(sum(sizes.values()), BINARY)}, most of it here"
         layout.say("error", use, text, f"copy it into the image; {IF_ON_HOSTS}")
     return replace(
         compose,

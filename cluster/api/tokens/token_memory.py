@@ -19,6 +19,7 @@ from cluster.errors import InvalidArgument
 from cluster.model.ids import TokenId
 from cluster.model.token import DeployToken
 from cluster.runtime.task_group import unavailable_after
+from stack.engine_api.wording import BINARY, format_size
 
 OF_ONE_TOKEN: Final = 40 << 20
 OF_ALL_TOKENS: Final = 48 << 20
@@ -159,7 +160,7 @@ class RequestMemory:
         if self.taken_bytes + size > MOST_OF_A_REQUEST:
             excess = f"{count} values, which is too many"
             if len(body) * JSON_COPIES > size:
-                excess = f"{len(body) / (1 << 20):.1f} MiB, which is too much"
+                excess = f"{format_size(len(body), BINARY)}, which is too much"
             raise InvalidArgument(
                 f"the request has {excess} for deploy token {self._token.name}: send less at once,"
                 " or ask an administrator to send it"

@@ -16,6 +16,7 @@ from cluster.executor.mounts.mounted_files import TaskSource
 from cluster.model.ids import SecretId
 from cluster.model.tasks.task import Task
 from stack.engine_api.project_files import Archive, TaskLimit, size_of, unpack_archive
+from stack.engine_api.wording import BINARY, format_size
 
 Archives = Mapping[str, OpenedFiles]
 """By the target of their secret; "" is an archive without entries."""
@@ -50,7 +51,7 @@ async def opened_archives(
                 raise InvalidArgument(
                     f"the {limit.paths} of a task may have {limit.entries} files and "
                     f"{limit.size_bytes >> 20} MiB together, and this one has at least {entries} "
-                    f"and {size_bytes >> 20} MiB: copy some into the image"
+                    f"and {format_size(size_bytes, BINARY)}: copy some into the image"
                 )
         yield archives
 

@@ -13,11 +13,15 @@ from stack.engine.client import EngineClient, repeated_if_changed
 from stack.engine.local_engine import LocalEngine, find_local_engine
 from stack.engine.payloads import Json
 from stack.engine_api.well_known import CLEANUP_LABEL
+from stack.engine_api.wording import SizeStyle, format_size
 from stack.features.registry.push import check_server, push_images, short_digest
 from stack.translate.object_names import pinned_image
 
 _COLUMNS = table_columns("Name=IMAGE", "Digest", "Size", "Pushed", "Author=BY", "Stacks=FOR STACKS")
 _NODE_COLUMNS = {"Node": "NODE", "Images": "IMAGES", "Unused": "UNUSED", "Free": "FREE DISK"}
+
+_LISTED_SIZE = SizeStyle({"MB": 10**6, "GB": 10**9}, ".1f", 1000)
+"""Scripts read these sizes in the JSON output, and expect no other units."""
 
 
 @click.group()
@@ -100,7 +104,7 @@ def prune(client: EngineClient, *, automatic: str | None, yes: bool) -> None:
         for name in node.get("Spare") or ():
             say(f"{node['Node']}: kept for a rollback, as its registry does not offer it: {name}")
     freed = found["FreedBytes"] + sum(node["FreedBytes"] for node in found["Nodes"])
-    say(f"{_size(freed)} freed")
+    say(f"{format_size(freed)} freed")
     print_warnings(_problems(found["Nodes"]))
 
 
@@ -115,7 +119,7 @@ def _row(pushed: Json, now_s: float) -> Json:
     return {
         "Name": pushed["Name"],
         "Digest": short_digest(pushed["Digest"]),
-        "Size": _size(pushed["Size"]),
+        "Size": format_size(pushed["Size"], _LISTED_SIZE),
         "Pushed": age(pushed["PushedAt"], now_s),
         "Author": pushed["Author"],
         "Stacks": ", ".join(pushed.get("Stacks") or "*"),
@@ -128,16 +132,9 @@ def _node_row(node: Json) -> Json:
         "Node": node["Node"],
         "Images": node["Images"] if is_known else "-",
         "Unused": node["Unused"] if is_known else "-",
-        "Free": _size(node["FreeBytes"]) if node["FreeBytes"] else "-",
+        "Free": format_size(node["FreeBytes"], _LISTED_SIZE) if node["FreeBytes"] else "-",
     }
 
 
 def _problems(nodes: list[Json]) -> list[str]:
     return [f"{node['Node']}: {node['Error']}" for node in nodes if node["Error"]]
-
-
-def _size(size_bytes: int) -> str:
-    """Unlike `format_size`, always in MB or GB: scripts read this text in the JSON output."""
-    if size_bytes >= 1_000_000_000:
-        return f"{size_bytes / 1_000_000_000:.1f} GB"
-    return f"{size_bytes / 1_000_000:.1f} MB"

@@ -26,7 +26,7 @@ from stack.console.stack_or_services import (
 from stack.console.terminal import BOLD, DIM, YELLOW, is_capable, one_line, paint, size
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
-from stack.engine_api.wording import counted
+from stack.engine_api.wording import BINARY, counted, format_size
 from stack.errors import EngineUnreachable, Unavailable
 from stack.features.usage import output
 
@@ -175,15 +175,15 @@ def _summary(usage: Json, view: _View) -> str:
     clock = time.strftime("%H:%M:%S")
     if view.stack or not all("Cores" in node for node in nodes):
         cpu = sum(task["CpuCores"] for task in tasks)
-        memory = output.memory_text(sum(task["MemoryBytes"] for task in tasks))
+        memory = format_size(sum(task["MemoryBytes"] for task in tasks), BINARY)
         name = f"{view.stack}: " if view.stack else ""
         return (
             f"{clock}  {name}{counted(len(tasks), 'task')}  CPU {cpu * 100:.1f} %  memory {memory}"
         )
     cpu = sum(node["CpuCores"] for node in nodes)
     cores = sum(node["Cores"] for node in nodes)
-    used = output.memory_text(sum(node["MemoryBytes"] for node in nodes))
-    total = output.memory_text(sum(node["MemoryTotalBytes"] for node in nodes))
+    used = format_size(sum(node["MemoryBytes"] for node in nodes), BINARY)
+    total = format_size(sum(node["MemoryTotalBytes"] for node in nodes), BINARY)
     return (
         f"{clock}  {counted(len(nodes), 'node')}, {counted(len(tasks), 'task')}  "
         f"CPU {cpu:.1f} of {cores} cores  memory {used} of {total}"

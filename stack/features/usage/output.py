@@ -8,6 +8,7 @@ from stack.console.output.rows import table_columns
 from stack.console.output.terminal_table import shortened
 from stack.console.terminal import one_line, text_width
 from stack.engine.payloads import Json
+from stack.engine_api.wording import BINARY, DECIMAL, format_size
 
 GROUPS = ("node", "stack", "service", "task")
 _TRAFFIC = ("ReceivedBytesPerS", "SentBytesPerS")
@@ -31,6 +32,8 @@ _HOST_COLUMNS = {
     "Load1": "LOAD",
 }
 _SORTED_COLUMNS = {"cpu": ("CPU",), "memory": ("Memory",), "network": ("Received", "Sent")}
+
+_RATE = DECIMAL._replace(digits=".1f", next_unit_from=1000)
 
 _TEXT_COLUMNS = ("Name", "Node")
 _GAP = 2
@@ -83,28 +86,22 @@ def with_texts(row: Json) -> Json:
     """Return a row with its figures as tables show them."""
     texts: Json = {
         "CPU": f"{row['CpuCores'] * 100:.1f}",
-        "Memory": memory_text(row["MemoryBytes"]),
-        "Received": rate_text(row["ReceivedBytesPerS"]),
-        "Sent": rate_text(row["SentBytesPerS"]),
+        "Memory": format_size(row["MemoryBytes"], BINARY),
+        "Received": _rate_text(row["ReceivedBytesPerS"]),
+        "Sent": _rate_text(row["SentBytesPerS"]),
     }
     if "Cores" in row:
-        texts["MemoryTotal"] = memory_text(row["MemoryTotalBytes"])
-        texts["Disk"] = memory_text(row["DiskBytes"])
-        texts["DiskTotal"] = memory_text(row["DiskTotalBytes"])
+        texts["MemoryTotal"] = format_size(row["MemoryTotalBytes"], BINARY)
+        texts["Disk"] = format_size(row["DiskBytes"], BINARY)
+        texts["DiskTotal"] = format_size(row["DiskTotalBytes"], BINARY)
     else:
-        texts["Read"] = rate_text(row["ReadBytesPerS"])
-        texts["Written"] = rate_text(row["WrittenBytesPerS"])
+        texts["Read"] = _rate_text(row["ReadBytesPerS"])
+        texts["Written"] = _rate_text(row["WrittenBytesPerS"])
     return {**row, **texts}
 
 
-def memory_text(size: float) -> str:
-    """Return a size in units of 1024, as ``docker stats`` shows memory: "5.3 MiB"."""
-    return _scaled(size, 1024, ("B", "KiB", "MiB", "GiB", "TiB"))
-
-
-def rate_text(rate: float) -> str:
-    """Return bytes per second in units of 1000: "1.2 kB/s"."""
-    return _scaled(rate, 1000, ("B/s", "kB/s", "MB/s", "GB/s"))
+def _rate_text(bytes_per_s: float) -> str:
+    return f"{format_size(bytes_per_s, _RATE)}/s"
 
 
 def screen(
@@ -172,11 +169,3 @@ def _groups(tasks: Iterable[Json], key: str) -> list[Json]:
     for group in groups.values():
         group["CpuCores"] = round(group["CpuCores"], _CPU_DECIMALS)
     return list(groups.values())
-
-
-def _scaled(size: float, base: int, units: Sequence[str]) -> str:
-    for unit in units[:-1]:
-        if size < base:
-            return f"{size:.0f} {unit}" if unit == units[0] else f"{size:.1f} {unit}"
-        size /= base
-    return f"{size:.1f} {units[-1]}"

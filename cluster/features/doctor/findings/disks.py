@@ -27,7 +27,6 @@ from stack.engine_api.well_known import FREE_SPACE
 from stack.engine_api.wording import counted, format_size, name_some
 
 _DAY_NS: Final = 86_400 * SECOND_NS
-_MEGABYTE: Final = 1_000_000
 _MOST_NAMED: Final = 5
 _LEAST_SHOWN: Final = 0.005  # of what is used; smaller parts would only lengthen the text
 _OTHER: Final = "other files"
@@ -64,7 +63,7 @@ def disk_findings(node: Node, diagnosis: NodeDiagnosis | None) -> Iterator[Findi
         if known is not None and known.lacks_inodes:
             amount = f": {known.free.inodes} inodes are free"
         elif directory in free_bytes:
-            amount = f": {free_bytes[directory] // _MEGABYTE} MB are free"
+            amount = f": {format_size(free_bytes[directory])} are free"
         text = f"the disk of {directory} is nearly full{amount}; it gets no new tasks or images"
         found = finding("error", "disk.full", node, text, _remedy(known) if known else FREE_SPACE)
         yield found.about(key=directory)

@@ -17,6 +17,7 @@ from cluster.model.stack import stack_of
 from cluster.model.tasks.explanations import explain
 from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState
+from stack.engine_api.wording import format_size
 
 LARGE_LOG_BYTES: Final = 500_000_000
 """Engines set no limit by default, so a smaller log is no reason to warn."""
@@ -81,7 +82,7 @@ def limit_findings(
 def _large_logs(name: str, reports: Sequence[_Reported]) -> Iterator[Finding]:
     for node, limits in reports:
         if limits.log_bytes >= LARGE_LOG_BYTES:
-            text = f"service {name}: a log has {limits.log_bytes // 1_000_000} MB and no limit"
+            text = f"service {name}: a log has {format_size(limits.log_bytes)} and no limit"
             remedy = "deploy it with logging: {options: {max-size: 50m}}"
             yield finding("warning", "engine.large-log", node, text, remedy).about(services=[name])
 

@@ -11,7 +11,6 @@ All methods block, and `image_store` calls them in threads.
 
 import contextlib
 import hashlib
-import math
 import os
 from collections.abc import Collection, Iterator
 from functools import partial
@@ -21,6 +20,7 @@ from typing import Final
 from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
 from cluster.model.images.pushed_image import BlobState, check_digest
 from cluster.model.volumes.room import reserve_inodes, room_bytes
+from stack.engine_api.wording import format_size
 
 _PART: Final = ".part"
 _GRANTED: Final = ".granted"
@@ -179,12 +179,11 @@ class BlobFiles:
         used = self.used_bytes()
         limit = self.limit_bytes(used)
         if used + more_bytes > limit:
-            more_mib = math.ceil(more_bytes / 2**20)
             raise NoSpace(
-                f"no space for {more_mib} MiB of an image in {self._directory}: pushed "
-                f"images take {used >> 20} MiB there, and the limit is {limit >> 20} MiB (half of "
-                "the space not used by other files, and never the disk's reserve): run `stack "
-                "image prune`, or free disk space"
+                f"no space for {format_size(more_bytes)} of an image in {self._directory}: pushed "
+                f"images take {format_size(used)} there, and the limit is {format_size(limit)} "
+                "(half of the space not used by other files, and never the disk's reserve): run "
+                "`stack image prune`, or free disk space"
             )
 
     def _disk(self) -> os.statvfs_result:

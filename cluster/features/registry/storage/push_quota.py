@@ -10,6 +10,7 @@ from typing import Final
 
 from cluster.errors import PermissionDenied
 from cluster.model.images.pushed_image import PushedImage
+from stack.engine_api.wording import BINARY, format_size
 
 MOST_IMAGES: Final = 10_000
 """The most images of one token. A name counts once for each content that it has had."""
@@ -60,9 +61,9 @@ class PushQuota:
         most = limit_bytes * _TOKEN_PERCENT // 100
         if taken + size_bytes > most:
             raise PermissionDenied(
-                f"deploy token {token} has {taken >> 20} MiB of images and may have {most >> 20} "
-                f"MiB, so there is no room for {size_bytes >> 20} MiB: ask an administrator to run "
-                "`stack image prune`, or give the managers more disk space"
+                f"deploy token {token} has {format_size(taken)} of images and may have "
+                f"{format_size(most)}, so there is no room for {format_size(size_bytes)}: ask an "
+                "administrator to run `stack image prune`, or give the managers more disk space"
             )
 
     def name(self, token: str, digests: Collection[str]) -> None:
@@ -102,7 +103,8 @@ def check_images(token: str, images: Collection[PushedImage], record_bytes: int)
     if own >= MOST_IMAGES:
         problem = f"deploy token {token} has {own} pushed images"
     elif record_bytes >= MOST_RECORD_BYTES:
-        problem = f"the list of all {len(images)} pushed images has {record_bytes >> 20} MiB"
+        size = format_size(record_bytes, BINARY)
+        problem = f"the list of all {len(images)} pushed images has {size}"
     else:
         return
     raise PermissionDenied(

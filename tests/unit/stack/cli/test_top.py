@@ -21,10 +21,9 @@ from stack.features.usage.output import (
     GROUPS,
     SORTS,
     columns_of,
-    memory_text,
-    rate_text,
     screen,
     usage_rows,
+    with_texts,
 )
 from tests.unit.stack.cli.command_line import Cli
 from tests.unit.stack.engine_server import Failure
@@ -116,10 +115,13 @@ def test_rows_are_summed_and_sorted() -> None:
 
 def test_sizes_have_the_units_of_docker_stats() -> None:
     sizes = (0, 1023, 1024, 5557452, 3 << 30, 1 << 50)
-    assert [memory_text(one) for one in sizes] == [
+    row = dict.fromkeys(("CpuCores", "MemoryBytes", "ReceivedBytesPerS", "SentBytesPerS"), 0)
+    row |= {"ReadBytesPerS": 0, "WrittenBytesPerS": 0}
+    assert [with_texts(row | {"MemoryBytes": size})["Memory"] for size in sizes] == [
         "0 B", "1023 B", "1.0 KiB", "5.3 MiB", "3.0 GiB", "1024.0 TiB",
     ]  # fmt: skip
-    assert [rate_text(one) for one in (999, 1000, 2_500_000)] == ["999 B/s", "1.0 kB/s", "2.5 MB/s"]
+    rates = [with_texts(row | {"SentBytesPerS": rate})["Sent"] for rate in (999, 1000, 2_500_000)]
+    assert rates == ["999 B/s", "1.0 kB/s", "2.5 MB/s"]
 
 
 @pytest.mark.parametrize("by", GROUPS)

@@ -26,6 +26,6 @@ def test_equal_or_unknown_limits_and_small_logs_are_no_finding() -> None:
 
 def test_a_large_log_and_the_node_with_fewer_files_are_named() -> None:
     assert found(TaskLimits(log_bytes=10**9, open_files=9000), TaskLimits(open_files=1024)) == [
-        ("a", "service web: a log has 1000 MB and no limit"),
+        ("a", "service web: a log has 1 GB and no limit"),
         ("b", "service web: may open 1024 files here, and 9000 on a"),
     ]

@@ -232,7 +232,9 @@ async def test_a_push_that_failed_on_a_full_disk_is_stored_with_the_next_one(
 
 async def test_a_token_cannot_use_all_of_the_space(store: ImageStore, tmp_path: Path) -> None:
     size = BlobFiles(tmp_path / "images").limit_bytes() * 7 // 8
-    with pytest.raises(PermissionDenied, match="deploy token ci has 0 MiB of images and may have"):
+    with pytest.raises(
+        PermissionDenied, match=r"deploy token ci has [\d.]+ k?B of images and may have"
+    ):
         await store.write(DIGEST, 0, size, b"x", "ci")
     assert (await store.blob(DIGEST)).received_bytes == 0
     await store.check_room("ci")

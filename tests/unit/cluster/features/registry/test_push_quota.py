@@ -45,5 +45,5 @@ def test_the_images_of_a_token_are_limited() -> None:
     check_images("other", images, 0)
     with pytest.raises(PermissionDenied, match="deploy token ci has 10000 pushed images"):
         check_images("ci", images, 0)
-    with pytest.raises(PermissionDenied, match="the list of all 1 pushed images has 16 MiB"):
+    with pytest.raises(PermissionDenied, match=r"the list of all 1 pushed images has 16\.\d MiB"):
         check_images("ci", images[:1], MOST_RECORD_BYTES)

@@ -107,7 +107,7 @@ async def test_the_tag_of_a_stored_image_still_leads_to_the_registry(pipeline: P
 async def test_a_layer_above_the_quota_is_refused_before_its_download(pipeline: Pipeline) -> None:
     huge = json.dumps({"config": {**named(b"amd64"), "size": 10**14}, "layers": []}).encode()
     pipeline.blobs[digest_of(huge)] = huge
-    with pytest.raises(StackError, match="deploy token ci has 0 MiB of images"):
+    with pytest.raises(StackError, match=r"deploy token ci has [\d.]+ k?B of images"):
         await pipeline.store(digest_of(huge))
     assert pipeline.served == [digest_of(huge)]
 
