@@ -18,6 +18,7 @@ _TOPICS: Final[Mapping[str, str]] = {
     "deployments.service": "rollback of service {}",
     "deployments.stack": "rollback {}",
     "disk.filling": "filling {}",
+    "engine.large-log": "service {}: a log has MB and no limit",
     "schedules.failing": "{}",
     "services.domains": "domains of {}",
     "services.front": "front proxy of {}",

@@ -5,9 +5,12 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from cluster.features.alerts.former_subjects import with_former_subjects
 from cluster.features.alerts.rules import Notice, ReceiverState, decide
+from cluster.model.messages.diagnosis import finding
 from tests.unit.cluster.features.alerts.alerted_world import CHAT
 from tests.unit.cluster.features.alerts.troubled_cluster import troubles
+from tests.unit.cluster.features.doctor.node_responses import A
 
 REPORTED = json.loads(Path(__file__).with_name("reported_by_0.7.0.json").read_text())
 """What `rules.reported_after` of 0.7.0 has returned for the `troubles` that its doctor found."""
@@ -40,3 +43,10 @@ def test_the_node_that_is_down_leads_the_list_and_each_problem_has_its_own_subje
     found = troubles()
     assert (found[0].code, found[0].node) == ("nodes.down", "c")
     assert len({problem.subject for problem in found}) == len(found)
+
+
+def test_a_large_log_stays_open_although_its_size_has_another_unit():
+    text = "service web: a log has 2 GB and no limit"
+    found = finding("warning", "engine.large-log", A, text, "limit it").about(services=["web"])
+    former = "a/engine/service web: a log has MB and no limit"
+    assert [problem.subject for problem in with_former_subjects([found], {former})] == [former]
