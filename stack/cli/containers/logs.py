@@ -5,10 +5,10 @@ Docker's routes serve --follow.
 """
 
 import sys
-import threading
 from collections.abc import Iterable, Iterator, Mapping
 from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
 from contextlib import suppress
+from functools import partial
 from itertools import chain, groupby
 from operator import attrgetter
 from typing import Final, NamedTuple
@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 import click
 import msgspec
 
+from stack.cli.containers.log_deadline import followed_until
 from stack.cli.containers.log_selection import after, before, containing, of_replica
 from stack.console.command_context import pass_client, print_warnings
 from stack.console.compose_options import index_option, no_color_option
@@ -145,7 +146,7 @@ def logs(client: EngineClient, name: str, *, shown: _Format) -> None:
 
     Lines are sorted by time, or printed as they arrive with --follow. What a container wrote to
     standard error is printed to standard error. Nodes keep the logs of removed containers, by
-    default for a week; --follow shows these only with --since or --grep.
+    default for a week; --follow shows these only with --since, --until or --grep.
     """
     _show(client, [_find(client, name)], shown)
 
@@ -160,7 +161,7 @@ def stack_logs(client: EngineClient, names: tuple[str, ...], *, shown: _Format) 
 
     Lines are sorted by time, or printed as they arrive with --follow. What a container wrote to
     standard error is printed to standard output too. Nodes keep the logs of removed containers, by
-    default for a week; --follow shows these only with --since or --grep.
+    default for a week; --follow shows these only with --since, --until or --grep.
     """
     shown = msgspec.structs.replace(shown, joins_streams=True)
     targets = []
@@ -214,12 +215,11 @@ def _show(client: EngineClient, targets: list[_Target], shown: _Format) -> None:
     _check_matching(shown.matching)
     if shown.first_failure and shown.follow:
         raise UsageError("--first-failure shows containers that have ended: leave out --follow")
-    left_s = float(until) - client.now_s() + _LAST_LINES_S if until else None
-    follows = shown.follow and (left_s is None or left_s > 0)
+    follows = shown.follow and (not until or float(until) > client.now_s())
     sources = [source for target in targets for source in target.sources]
     if shown.index and sources and (len(sources) > 1 or sources[0].place.startswith("tasks/")):
         raise UsageError("--index: name exactly one service")
-    wants_kept = not follows or bool(since or shown.matching.texts)
+    wants_kept = not follows or bool(since or until or shown.matching.texts)
     if wants_kept:
         searched_s = client.now_s() if follows else 0
         printed = _search(client, targets, shown)
@@ -229,13 +229,13 @@ def _show(client: EngineClient, targets: list[_Target], shown: _Format) -> None:
             rest = msgspec.structs.replace(shown, tail="0" if is_only_new else "all")
             if float(since or 0) < searched_s - _CLOCK_SKEW_S:
                 rest = msgspec.structs.replace(rest, since=f"{searched_s - _CLOCK_SKEW_S:.0f}")
-            _follow(client, sources, rest, printed, left_s)
+            _follow(client, sources, rest, printed)
         return
     if missing := next((target.missing for target in targets if target.missing), None):
         raise missing
     if shown.index:
         _check_replica(client, sources[0], shown.index)
-    _follow(client, sources, shown, {}, left_s)
+    _follow(client, sources, shown, {})
 
 
 def _check_matching(matching: Matching) -> None:
@@ -302,12 +302,12 @@ def _follow(
     sources: list[_Source],
     shown: _Format,
     printed: Mapping[str, str],
-    left_s: float | None,
 ) -> None:
-    """Follow the logs on Docker's routes; that ends after `left_s`, if that is given.
+    """Follow the logs on Docker's routes; that ends at the time of --until, if that is given.
 
     `printed` has the times up to which a search has printed the lines of tasks.
     """
+    began_s = client.now_s() if shown.until else 0
 
     def read(source: _Source) -> Iterator[list[LogLine]]:
         has_times = shown.timestamps or bool(shown.until or printed)
@@ -322,7 +322,14 @@ def _follow(
         }
         with client.another() as own_client:
             framed = not source.has_terminal
-            log = own_client.logs(source.place, query, framed=framed, timestamps=has_times)
+            request = partial(own_client.logs, source.place, framed=framed, timestamps=has_times)
+            log = request(query)
+            if shown.until:
+                whole = {**query, "follow": 0, "tail": "all"}
+                if shown.tail == "0":
+                    whole["since"] = f"{max(began_s, float(shown.since or 0)):.9f}"
+                left_s = float(shown.until) - began_s + _LAST_LINES_S
+                log = followed_until(log, left_s, partial(request, whole))
             if printed:
                 log = after(log, printed)
             if shown.index:
@@ -333,14 +340,13 @@ def _follow(
                 log = containing(log, shown.matching.texts[0])
             yield from before(log, float(shown.until)) if shown.until else log
 
-    if len(sources) == 1 and left_s is None:
+    if len(sources) == 1:
         _print(client, read(sources[0]), shown)
     else:
         threads = ThreadPoolExecutor(len(sources))
         try:
             running = [threads.submit(_print, client, read(one), shown) for one in sources]
-            limit_s = left_s and min(left_s, threading.TIMEOUT_MAX)
-            for one in wait(running, limit_s, FIRST_EXCEPTION).done:
+            for one in wait(running, return_when=FIRST_EXCEPTION).done:
                 one.result()
         finally:  # the threads end with the process
             threads.shutdown(wait=False, cancel_futures=True)

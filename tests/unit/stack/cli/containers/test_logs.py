@@ -9,7 +9,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from stack.engine.log_lines import _RUN_BYTES
+from stack.engine.client import EngineClient
+from stack.engine.log_lines import _RUN_BYTES, LogLine
 from stack.engine_api.log_search import Line, SearchPart, Source
 from tests.unit.stack.cli.command_line import DEPLOY, Cli
 
@@ -175,3 +176,36 @@ def test_following_a_removed_service_shows_its_kept_logs_and_ends(cli: Cli) -> N
     _let_nodes_find(cli)
     cli("logs", "-f", "--since", "1h", "old_web", code=1)
     assert "old_web" in cli.err
+
+
+def test_following_until_now_prints_what_the_nodes_find(cli: Cli) -> None:
+    cli(*DEPLOY)
+    _let_nodes_find(cli, web=[1, 2])
+    assert cli("logs", "--raw", "-f", "--until", "0s", "shop_web") == "web 1\nweb 2\n"
+
+
+@pytest.mark.parametrize("tail", ["all", "0"])
+def test_lines_that_lag_behind_the_time_of_until_are_printed_once(cli, monkeypatch, tail) -> None:
+    cli(*DEPLOY)
+    _let_nodes_find(cli, web=[])
+    seconds = [1, 2, 2, 3]  # the parts of a long line have one time
+    lines = [
+        LogLine("n", "s", "web", _time(second), b"%d\n" % number, is_error=False)
+        for number, second in enumerate(seconds)
+    ]
+    too_late = LogLine("n", "s", "web", "2999-01-01T00:00:00.000000000Z", b"late\n", is_error=False)
+    end = threading.Event()
+
+    def lagging(_client, _place, query, **_):
+        yield lines[:2] if query["follow"] else [*lines, too_late]
+        if query["follow"]:
+            end.wait()
+
+    monkeypatch.setattr(EngineClient, "logs", lagging)
+    monkeypatch.setattr(EngineClient, "now_s", lambda _: 2_000_000_000)
+    monkeypatch.setattr("stack.cli.containers.logs._LAST_LINES_S", 0)
+    try:
+        shown = cli("logs", "--raw", "-f", "-n", tail, "--until", "2000000000.1", "shop_web")
+    finally:
+        end.set()
+    assert shown == "0\n1\n2\n3\n"
