@@ -15,6 +15,7 @@ from cluster.api.transport.http_server import start_stream
 from cluster.api.transport.request_gate import closed_gate_of
 from cluster.model.spec_struct import kept
 from stack.engine_api.redaction import without_values
+from stack.engine_api.wording import abridged
 
 JSON = "application/json"
 PART_BYTES = 1 << 16
@@ -51,7 +52,8 @@ def error_response(error: errors.ClusterError) -> web.Response:
         return json_response({"message": str(error), "Losses": losses}, status=status)
     if isinstance(error, errors.Unavailable) and error.is_cut_off:
         return json_response({"message": str(error), "IsCutOff": True}, status=status)
-    return json_response({"message": str(error)} | kept(Code=error.code), status=status)
+    message = abridged(str(error)) if isinstance(error, errors.InvalidArgument) else str(error)
+    return json_response({"message": message} | kept(Code=error.code), status=status)
 
 
 def message_response(status: int, message: str) -> web.Response:

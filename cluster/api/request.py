@@ -109,7 +109,8 @@ class ApiRequest:
         async for chunk in self.http.content.iter_any():
             whole.write(chunk)
             if whole.tell() > MAX_BODY_BYTES:
-                raise web.HTTPRequestEntityTooLarge(MAX_BODY_BYTES, whole.tell())
+                reason = f"the request exceeds {MAX_BODY_BYTES >> 20} MiB: send less at once"
+                raise web.HTTPRequestEntityTooLarge(MAX_BODY_BYTES, whole.tell(), reason=reason)
         return whole.getvalue()
 
     def replace_body(self, body: bytes) -> None:

@@ -105,7 +105,7 @@ def _read_header(data: bytes) -> tuple[BackupHeader, bytes, int]:
         raise InvalidArgument("the file is not a backup of a cluster")
     [length] = _LENGTH.unpack_from(data, len(_MAGIC))
     if length > _MAX_HEADER_BYTES:
-        raise CorruptData("its header is too long")
+        raise CorruptData(f"its header is too long: the limit is {_MAX_HEADER_BYTES} bytes")
     end = len(_MAGIC) + _LENGTH.size + length
     [checksum] = _LENGTH.unpack_from(data, end)
     head = data[:end]
@@ -160,5 +160,6 @@ def _decompressed(body: bytes) -> bytes:
     inflater = zlib.decompressobj()
     state = inflater.decompress(body, _MAX_STATE_BYTES)
     if inflater.unconsumed_tail or not inflater.eof:
-        raise CorruptData("its contents are incomplete or too large")
+        limit = f"the limit is {_MAX_STATE_BYTES >> 20} MiB"
+        raise CorruptData(f"its contents are incomplete or too large: {limit}")
     return state

@@ -29,6 +29,7 @@ from stack.compose.source import Source
 from stack.compose.structure import UNKNOWN_KEY
 from stack.compose.tree import Mapping, Node
 from stack.compose.yaml_reader import read_yaml
+from stack.engine_api.wording import abridged
 from stack.errors import ComposeError, ProjectTooLarge, UsageError
 from stack.project_files.layout import Note
 from stack.translate.stack_spec import stack_spec
@@ -83,6 +84,10 @@ def check(
     findings += _of_specification(source, refusal)
     if tree is not None:
         findings = [rules.placed(finding, tree) for finding in findings]
+    findings = [
+        replace(finding, path=abridged(finding.path), message=abridged(finding.message))
+        for finding in findings
+    ]
     return rules.in_order(findings, files)
 
 

@@ -52,7 +52,7 @@ def run(arguments: list[str]) -> int:
     from stack.cli.root_command import cli
     from stack.console.terminal import say, use_ansi
     from stack.deploy.secrets.hidden_values import hide_values
-    from stack.errors import StackError
+    from stack.errors import ComposeError, StackError
     from stack.user_files import begin_command
 
     hide_values(())  # until a project is loaded
@@ -76,7 +76,11 @@ def run(arguments: list[str]) -> int:
             message = explain_option(error)
         return _failure(f"{message}{hint}", error.exit_code)
     except StackError as error:
-        return _failure("\n".join([str(error), *getattr(error, "__notes__", ())]), error.exit_code)
+        from stack.engine_api.wording import abridged
+
+        # Other errors may have a long command that the user is to copy.
+        message = abridged(str(error)) if isinstance(error, ComposeError) else str(error)
+        return _failure("\n".join([message, *getattr(error, "__notes__", ())]), error.exit_code)
     except KeyboardInterrupt, click.Abort:
         sys.stderr.write("interrupted\n")
         return _INTERRUPTED_EXIT_CODE

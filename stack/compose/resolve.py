@@ -31,6 +31,7 @@ from stack.compose.normalise import (
     without_absent_dependencies,
 )
 from stack.compose.paths import BaseDirectory, resolve_paths, with_current_directory
+from stack.compose.port_counts import check_port_count
 from stack.compose.short_syntax import expand
 from stack.compose.source import Source
 from stack.compose.structure import check_required, check_structure
@@ -264,6 +265,7 @@ class _ProjectLoader:
             self._used.spend_on_merged(root, document.mark)
         assert isinstance(root, Mapping)
         check_required(root)
+        check_port_count(root)
         root = set_defaults(jobs_among_services(root))
         if self._interpolates:
             check_objects(root)

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from stack.compose.interpolation import Unfilled
 from stack.compose.keys import ALL_GPUS, MAX_ITEMS, ROOT, Form, Key
 from stack.compose.normalise import required_by_default
+from stack.compose.port_counts import check_port_count
 from stack.compose.tree import (
     RESET,
     Entry,
@@ -39,8 +40,9 @@ def expand(root: Mapping) -> Mapping:
     """Return the tree with all short syntax expanded.
 
     Raises:
-        ComposeError: invalid short syntax.
+        ComposeError: invalid short syntax, or too many ports.
     """
+    check_port_count(root)
     expanded = _expand(root, ROOT, "")
     assert isinstance(expanded, Mapping)
     return expanded

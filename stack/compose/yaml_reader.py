@@ -108,7 +108,7 @@ def _documents(loader_type: type[_Loader], text: str, file: str, budget: Budget)
             if not (isinstance(root, Scalar) and root.value is None):
                 documents.append(root)
     except RecursionError:
-        raise ComposeError(f"{file}: nested too deeply") from None
+        raise ComposeError(f"{file}: nested more than {MAX_DEPTH} deep") from None
     finally:
         loader.dispose()
     return documents

@@ -225,7 +225,8 @@ class _Handler(HttpHandler):
             )
         body = self._read_body()
         if body is None:
-            return self._refuse(HTTPStatus.BAD_REQUEST, "invalid length of the request's body")
+            wanted = f"a Content-Length of at most {_MAX_BODY_BYTES >> 20} MiB"
+            return self._refuse(HTTPStatus.BAD_REQUEST, f"the request's body needs {wanted}")
         if self.method == "HEAD":
             return self._refuse(HTTPStatus.METHOD_NOT_ALLOWED, "use GET")
         address = urlsplit(self.target)

@@ -3,6 +3,9 @@
 from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
+_MAX_LINE_LENGTH = 800  # our own words are shorter, so a longer line quotes a long input
+_KEPT_LENGTH = 160  # at each end, which is enough for the place and for the remedy
+
 
 class SizeStyle(NamedTuple):
     """How `format_size` writes a size."""
@@ -37,6 +40,20 @@ def name_some(names: Iterable[str], most: int) -> str:
     listed = list(names)
     shown = ", ".join(listed[:most])
     return f"{shown} and {len(listed) - most} more" if len(listed) > most else shown
+
+
+def abridged(message: str) -> str:
+    """Return a message without the middle of each line that quotes a long input."""
+    return "\n".join(map(_abridged_line, message.split("\n")))
+
+
+def _abridged_line(line: str) -> str:
+    if len(line) <= _MAX_LINE_LENGTH:
+        return line
+    # Only whole words stay, as a part of a secret would not be recognised and hidden.
+    start = line[:_KEPT_LENGTH].rpartition(" ")[0]
+    end = line[-_KEPT_LENGTH:].partition(" ")[2]
+    return f"{start} [… {len(line) - len(start) - len(end)} characters …] {end}".strip()
 
 
 def counted(number: int, noun: str) -> str:

@@ -41,7 +41,7 @@ has() { command -v "$1" >/dev/null; }
 """
 _SUDO: Final = "env LC_ALL=C sudo -k"
 _ALWAYS: Final = ("-T", "-oRemoteCommand=none", "-oClearAllForwardings=yes")
-_MAX_OUTPUT_BYTES: Final = 4 << 20
+MAX_OUTPUT_BYTES: Final = 4 << 20
 _MAX_REASON: Final = 400  # characters
 _SSH_FAILED: Final = 255
 _NOT_FOUND: Final = 127
@@ -154,7 +154,7 @@ class Host:
         self._connection = process = _start(command, errors=subprocess.STDOUT)
         assert process.stdout is not None
         printed = b""
-        while _MARK.encode() not in printed and len(printed) < _MAX_OUTPUT_BYTES:
+        while _MARK.encode() not in printed and len(printed) < MAX_OUTPUT_BYTES:
             if not (more := os.read(process.stdout.fileno(), _CHUNK_BYTES)):
                 break
             printed += more
@@ -324,7 +324,7 @@ def _feed(pipe: IO[bytes] | None, head: bytes, data: Path | None) -> None:
 def _read(pipe: IO[bytes] | None) -> str:
     assert pipe is not None
     with pipe:
-        return pipe.read(_MAX_OUTPUT_BYTES).decode(errors="replace")
+        return pipe.read(MAX_OUTPUT_BYTES).decode(errors="replace")
 
 
 def _login_error(logged: str, printed: str) -> HostError:

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 import msgspec
 
+from stack.compose.port_counts import check_published
 from stack.engine.payloads import Json
 from stack.errors import UsageError
 from stack.translate import option_values as v
@@ -254,6 +255,8 @@ def changed_spec(spec: Json, changes: Changes) -> Json:
 
 def _entries(many: Many, texts: Sequence[str]) -> list[Any]:
     """Read the values of a repeated option; one text may give several entries."""
+    if many.name == "publish":
+        check_published(texts)
     entries = []
     for text in texts:
         value = read_option(many.name, many.read, text)

@@ -162,8 +162,10 @@ class RequestMemory:
             if len(body) * JSON_COPIES > size:
                 excess = f"{format_size(len(body), BINARY)}, which is too much"
             raise InvalidArgument(
-                f"the request has {excess} for deploy token {self._token.name}: send less at once,"
-                " or ask an administrator to send it"
+                f"the request has {excess} for deploy token {self._token.name}, whose requests may"
+                f" take {MOST_OF_A_REQUEST >> 20} MiB of memory, at {JSON_COPIES} times their"
+                f" length and {VALUE_BYTES} bytes for each value: send less at once, or ask an"
+                " administrator to send it"
             )
         await self.take(size)
 

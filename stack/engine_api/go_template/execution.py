@@ -54,6 +54,7 @@ class Execution:
             self._left = max(_LEAST_TRIED, _TRIED * len(tried))
         elif is_limited:
             self._left = MAX_LENGTH
+        self._limit = self._left
 
     def text(self) -> str:
         """Return what was written."""
@@ -81,7 +82,10 @@ class Execution:
     def _spend(self, work: int) -> None:
         self._left -= work
         if self._left < 0:
-            raise UnfitValue("the template makes too long a text or takes too many steps")
+            raise UnfitValue(
+                "the template makes too long a text or takes too many steps: the limit is"
+                f" {self._limit} characters, with those that its steps handle"
+            )
 
     def variable(self, number: int, token: Token) -> Value:
         """Return the value of the variable that `token` names.

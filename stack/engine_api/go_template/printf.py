@@ -60,7 +60,7 @@ def printf(form: str, *values: Value) -> str:
     for piece in _pieces(form, values):
         length += len(piece)
         if length > MAX_LENGTH:
-            raise UnfitValue("printf makes too long a text")
+            raise UnfitValue(f"printf makes too long a text: the limit is {MAX_LENGTH} characters")
         pieces.append(piece)
     return "".join(pieces)
 

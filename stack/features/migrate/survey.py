@@ -28,7 +28,7 @@ from stack.features.migrate.server_disk import ServerDisk
 from stack.features.migrate.server_files import read_server_files
 from stack.features.migrate.server_ports import read_protection
 from stack.features.migrate.written_files import WrittenFile, written_at_start, written_file
-from stack.hosts.host import Host
+from stack.hosts.host import MAX_OUTPUT_BYTES, Host
 from stack.project_files.uses import uses_in
 
 # A container may be removed between the two commands, which is no error. The last line is a sign
@@ -125,7 +125,10 @@ def inspect_containers(host: Host) -> list[Json]:
     """Return all containers of a server, as its engine shows them."""
     *lines, last = host.run(_CONTAINERS).strip().split("\n")
     if last != "end":
-        raise StackError(f"{host.name} has too many containers: remove those that have stopped")
+        raise StackError(
+            f"{host.name} has too many containers, whose description exceeds"
+            f" {MAX_OUTPUT_BYTES >> 20} MiB: remove those that have stopped"
+        )
     return [json.loads(line) for line in lines if line]
 
 

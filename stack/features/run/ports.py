@@ -4,6 +4,7 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
+from stack.compose.port_counts import check_published
 from stack.compose.short_syntax import port_entries
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, node_name
@@ -16,8 +17,9 @@ def parse_ports(texts: Sequence[str]) -> list[Json]:
     """Read the values of --publish, which have the short syntax of ``ports``.
 
     Raises:
-        UsageError: one is invalid, or leaves the choice among several ports to the engine.
+        UsageError: they are too many, or one is invalid or leaves the choice to the engine.
     """
+    check_published(texts)
     entries: list[Json] = []
     for text in texts:
         try:

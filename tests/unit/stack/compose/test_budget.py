@@ -240,3 +240,19 @@ def test_a_thousand_services_with_a_hundred_variables_each_are_accepted() -> Non
     files = {MAIN: f"services:\n{services}{overriding}", "base.yml": base}
     resolved = resolve(source_of({**files, "web.env": lines("V#=v", 100)}))
     assert len(resolved.root.entries_at("services")) == 1000
+
+
+@pytest.mark.parametrize(
+    "services",
+    [
+        lines("  s#: {image: i, ports: ['1-60000:1-60000']}", 50),
+        "  s0: {image: i, ports: ['1-60000:80', '1-60000:80/udp']}",
+        lines("  s#: {image: i, ports: [{target: 80, published: 1-60000}]}", 2),
+        "  s0: {image: i, ports: ['1-60000:80']}\n  s1: {extends: s0}",
+    ],
+    ids=["many services", "one target", "long syntax", "extends"],
+)
+def test_ranges_of_ports_are_counted_before_they_are_expanded(services: str) -> None:
+    source = source_of({MAIN: f"services:\n{services}"})
+    with pytest.raises(ProjectTooLarge, match=r"services.s[01].ports: .* more than 80000 ports"):
+        resolve(source)

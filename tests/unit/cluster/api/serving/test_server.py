@@ -120,7 +120,7 @@ async def test_cluster_requests_work_without_an_engine(manager: Client) -> None:
 async def test_a_body_that_is_too_large_is_refused(manager: Client) -> None:
     status, content = await manager("POST", "/services/create", io.BytesIO(b" " * (17 << 20)))
     assert status == 413
-    assert "message" in content
+    assert "the request exceeds 16 MiB" in content["message"]
 
 
 async def test_a_stale_socket_is_replaced_and_one_in_use_is_not(tmp_path: Path) -> None:
@@ -215,3 +215,11 @@ async def test_an_address_that_the_host_lacks_is_logged_with_a_fix(
     assert line["remedy"] == (
         "run 'ip address' to check that this host has 192.0.2.1, or change --host"
     )
+
+
+async def test_a_long_value_is_abridged_in_a_refusal(manager: Client) -> None:
+    spec = {"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "X" * 5000}}}
+    status, content = await manager("POST", "/services/create", spec)
+    assert status == 400
+    assert "not a valid repository/tag" in content["message"]
+    assert len(content["message"]) < 400
