@@ -45,7 +45,8 @@ class HttpPeer:
         except h11.LocalProtocolError:  # its text may quote a credential
             raise ConnectionError("the path or a header of the request is not valid HTTP") from None
         self._send(head, body)
-        while self._protocol.their_state is h11.SEND_RESPONSE:  # interim responses leave it there
+        response = await self._next_event()
+        while self._protocol.their_state is h11.SEND_RESPONSE:  # that was an interim response
             response = await self._next_event()
         assert isinstance(response, h11.Response | h11.InformationalResponse)
         return response

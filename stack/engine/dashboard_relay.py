@@ -296,7 +296,7 @@ class _Handler(HttpHandler):
     def _relay(self, body: bytes) -> None:
         """Send the request to the API, and its response to the browser."""
         upstream = self.server.upstream
-        headers = {name: self.headers[name] for name in _FORWARDED_HEADERS if name in self.headers}
+        headers = {name: text for name, text in self.headers.items() if name in _FORWARDED_HEADERS}
         try:
             response, opened = upstream.request(self.method, self.target, headers, body)
         except (HttpError, OSError, StackError) as error:

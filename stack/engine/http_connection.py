@@ -74,7 +74,8 @@ class Response:
         self._protocol = protocol
         self._socket = opened
         self._receive_beginning()
-        while protocol.their_state is h11.SEND_RESPONSE:  # interim responses leave it there
+        head = next_event(protocol, opened)
+        while protocol.their_state is h11.SEND_RESPONSE:  # that was an interim response
             head = next_event(protocol, opened)
         assert isinstance(head, h11.Response | h11.InformationalResponse)
         self.status = head.status_code
