@@ -92,6 +92,13 @@ def private_pem(key: PrivateKeyTypes) -> str:
     return key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, plain).decode()
 
 
+def in_sec1(key_pem: bytes) -> str:
+    """Return a private key of an elliptic curve in the form of PEM that lego reads."""
+    key = serialization.load_pem_private_key(key_pem, password=None)
+    plain = serialization.NoEncryption()
+    return key.private_bytes(Encoding.PEM, PrivateFormat.TraditionalOpenSSL, plain).decode()
+
+
 def tls_info(credentials: NodeCredentials) -> TlsInfo:
     """Return the trusted root and the issuer of the certificate, in the form of the Engine API."""
     leaf, *between = certificates_in(credentials.certificate_pem)

@@ -8,19 +8,19 @@ import ssl
 import subprocess
 import time
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, closing
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-import aiohttp
 import msgspec
 import pytest
+from acme import messages
 from aiohttp import web
 
-from cluster.ca.account_key import AccountKey
 from cluster.features.proxy import rules, storage
-from cluster.features.proxy.acme import AcmeClient
+from cluster.features.proxy.acme import Account
+from cluster.features.proxy.acme_network import Transport
 from cluster.features.proxy.issuer import Issuer
 from cluster.features.proxy.node import WriteFiles, write_files
 from stack.engine_api.proxy import DIRECTORY, SERVICE
@@ -89,14 +89,15 @@ class Site:
     async def end_authorization(self) -> None:
         """Deactivate the only valid authorization; Pebble reuses one in 100 even if told not to."""
         [name] = re.findall(r"authz (\S+) set VALID", (self.top / "pebble.log").read_text())
+        await self.post(f"/authZ/{name}", messages.UpdateAuthorization(status="deactivated"))
+
+    async def post(self, path: str, message: object) -> None:
+        """Send Pebble a request with the cluster's account."""
         ca = storage.authority_of(self.shop.state)
-        key = AccountKey(storage.read(self.shop.state, ca.account)["root.key"])
-        async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=False)) as session:
-            urls = await (await session.get(ca.url)).json()
-            client = AcmeClient(session, key, None)
-            client._nonce_url = urls["newNonce"]
-            await client._find_account(urls["newAccount"])
-            await client._post(ca.url.replace("/dir", f"/authZ/{name}"), {"status": "deactivated"})
+        with closing(Transport(ca.roots)) as transport:
+            account = Account(ca, storage.read(self.shop.state, ca.account)["root.key"], transport)
+            await account.open()
+            account._post(ca.url.replace("/dir", path), message)
 
     def count(self, what: str) -> int:
         return pebble_counts(self.top / "pebble.log")[what]

@@ -12,8 +12,8 @@ from types import SimpleNamespace
 import pytest
 from aiohttp import web
 
-from cluster.ca.account_key import AccountKey
 from cluster.ca.authority import new_key_and_request
+from cluster.ca.credentials import in_sec1
 from cluster.errors import Unavailable
 from cluster.features.proxy import storage
 from cluster.features.proxy.attempts import RATE_LIMIT_PAUSE_S
@@ -50,7 +50,7 @@ class RefusingAuthority:
         self.orders = 0
 
     async def answer(self, request: web.BaseRequest) -> web.Response:
-        headers = {"Replay-Nonce": "nonce", "Location": f"{self.url}/account"}
+        headers = {"Replay-Nonce": "once", "Location": f"{self.url}/account"}
         if request.path == "/newOrder":
             self.orders += 1
             headers["Retry-After"] = str(self.waits_s.pop(0) if self.waits_s else WAIT_S)
@@ -130,7 +130,7 @@ async def test_after_its_time_limit_the_end_of_legos_output_is_kept_without_secr
     authority.waits_s = [1, 1]
     ca = storage.Ca("key", "account", f"{authority.url}/dir", roots=authority.root.read_text())
     key, csr = new_key_and_request("a.corp.test")
-    account = (f"{authority.url}/account", AccountKey(key.encode()).in_sec1())
+    account = (f"{authority.url}/account", in_sec1(key.encode()))
     order = DnsOrder(parse_dns_settings(SETTINGS), ca, *account, csr)
 
     async def let_time_pass() -> None:

@@ -129,7 +129,7 @@ ANOTHER_MINUTE = pytest.mark.variant(of="test_a_failing_name_stays_below_the_lim
 async def test_a_failing_name_stays_below_the_limits(site: Site, arrives_at_minute: int) -> None:
     await site.up(*site.start_pebble(site.http))
     site.point_at("127.0.0.3")
-    await site.deploy("a.test")
+    await site.deploy(f"a.test:{await site.backend()}")
     totals = [0, site.count("failed checks")]
     for minute in range(24 * 60):
         site.is_here = minute >= arrives_at_minute and minute % 2 == 1  # but never for the CA
@@ -184,7 +184,7 @@ async def test_a_rate_limit_is_shown_and_waited_for(site: Site) -> None:
     async def refuse(request: web.BaseRequest) -> web.Response:  # Pebble has no rate limits
         if request.method != "POST":
             urls = dict.fromkeys(("newNonce", "newAccount"), str(request.url))
-            return web.json_response(urls, headers={"Replay-Nonce": "n"})
+            return web.json_response(urls, headers={"Replay-Nonce": "once"})
         posts.append(request.headers["User-Agent"])
         return web.json_response(
             {"detail": "too many"}, status=429, headers={"Retry-After": "5000"}

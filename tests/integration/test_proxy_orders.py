@@ -8,12 +8,14 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 import aiohttp
+import josepy
 import pytest
+from acme import messages
 from aiohttp import web
+from cryptography import x509
 
-from cluster.ca.account_key import AccountKey, base64url
 from cluster.ca.authority import Authority
-from cluster.features.proxy import acme, renewal_info, storage
+from cluster.features.proxy import acme_network, renewal_info, storage
 from cluster.features.proxy.issuer import Issuer
 from cluster.features.proxy.renewal_info import RenewalInfo
 from cluster.model.units import SECOND_NS
@@ -59,7 +61,7 @@ async def test_renew_tries_again_at_once_and_replaces_the_key(
 ) -> None:
     await site.up(*site.start_pebble(site.http))
     site.point_at("127.0.0.3")
-    await site.deploy("a.test")
+    await site.deploy(f"a.test:{await site.backend()}")
     assert "is not running" in await site.shop(*RENEW, code=1)
     await lead(site, monkeypatch)
     assert "no service has the domain" in await site.shop("proxy", "renew", "b.test", code=1)
@@ -113,16 +115,9 @@ async def test_a_replacement_that_fails_is_repeated_although_the_certificate_is_
 
 
 async def revoke(site: Site) -> None:
-    """Revoke the certificate of a.test, as anyone can who has its key."""
-    ca = storage.authority_of(site.shop.state)
-    files = storage.read(site.shop.state, ca.directory("a.test"))
-    leaf = files["a.test.crt"].decode().partition(ssl.PEM_FOOTER)[0] + ssl.PEM_FOOTER
-    async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=False)) as session:
-        urls = await (await session.get(ca.url)).json()
-        client = acme.AcmeClient(session, AccountKey(files["a.test.key"]), None)
-        client._nonce_url = urls["newNonce"]
-        payload = {"certificate": base64url(ssl.PEM_cert_to_DER_cert(leaf))}
-        await client._post(urls["revokeCert"], payload)
+    """Revoke the certificate of a.test."""
+    leaf = x509.load_pem_x509_certificate(storage.key_pairs(site.shop.state)["a.test"])
+    await site.post("/revoke-cert", messages.Revocation(certificate=leaf, reason=0))
 
 
 async def test_a_revoked_certificate_is_replaced_within_the_limits(site: Site) -> None:
@@ -134,7 +129,7 @@ async def test_a_revoked_certificate_is_replaced_within_the_limits(site: Site) -
 
     await site.up(*site.start_pebble(site.http, reuse=100, release="new-pebble"))
     site.point_at(HERE)
-    await site.deploy("a.test")
+    await site.deploy(f"a.test:{await site.backend()}")
     assert await certificates_after(6) == 1
     revoked = await site.get("https://a.test/", *CERTIFICATE)
     await revoke(site)
@@ -142,6 +137,7 @@ async def test_a_revoked_certificate_is_replaced_within_the_limits(site: Site) -
     served = await site.get("https://a.test/", *CERTIFICATE)
     assert "Pebble" in served
     assert served != revoked
+    assert "has been marked as replaced" in (site.top / "pebble.log").read_text()
 
     await revoke(site)
     assert await certificates_after(5) == 2
@@ -203,7 +199,7 @@ async def test_only_a_usable_answer_of_the_authority_advises_a_renewal(
 async def test_an_order_survives_lost_responses_and_errors_of_the_server(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(acme, "_REPEAT_PAUSES_S", (0, 0, 0, 0))
+    monkeypatch.setattr(acme_network, "_REPEAT_PAUSES_S", (0, 0, 0, 0))
     options = site.start_pebble(site.http)
     pebble = options[1].removesuffix("/dir")
     session = await site.stack.enter_async_context(aiohttp.ClientSession())
@@ -323,11 +319,11 @@ async def test_the_status_recognises_a_cdn_and_says_what_is_wrong_with_it(
 async def test_an_authority_that_requires_credentials_issues_a_certificate_with_the_right_ones(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    key = base64url(bytes(range(224, 256)))
+    key = josepy.encode_b64jose(bytes(range(224, 256)))
     accounts = {"externalAccountBindingRequired": True, "externalAccountMACKeys": {"me": key}}
     await site.up(*site.start_pebble(site.http, **accounts))
     site.point_at(HERE)
-    await site.deploy("a.test")
+    await site.deploy(f"a.test:{await site.backend()}")
     await lead(site, monkeypatch)
     assert "run 'stack proxy up --ca-account FILE'" in await site.shop(*RENEW, code=1)
 

@@ -1,226 +1,174 @@
-"""Orders a certificate from an ACME server (RFC 8555), for `issuer`."""
+"""Has the library `acme` order certificates (RFC 8555), for `issuer` and `renewal_info`.
+
+The library blocks, so `acme_network` runs it in threads. Only a leader that needs this module
+imports it.
+"""
 
 import asyncio
-import json
 import re
-from base64 import b64decode
-from collections.abc import Awaitable, Callable
-from functools import partial
-from http import HTTPStatus
-from typing import Final, NamedTuple
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import closing, contextmanager, suppress
+from datetime import datetime, timedelta
+from typing import Final
 
-import aiohttp
+import josepy
+import requests
+from acme import challenges, client, errors, messages
 
-from cluster.ca.account_key import AccountKey, base64url
+from cluster.ca.identity import issuer_key_and_serial
 from cluster.errors import Unavailable
-from cluster.features.proxy.attempts import MAX_RETRY_AFTER_S
+from cluster.features.proxy.acme_network import Interrupted, Network, Transport, in_thread
+from cluster.features.proxy.storage import Ca
 from cluster.model.spec_struct import Json
 from stack.engine_api.proxy import ACCOUNT_LINE
 
 _FIRST_POLL_S: Final = 0.2  # the pause doubles, as servers take from a moment to many seconds
-_LONGEST_POLL_S: Final = 5
-_NONCE_RETRIES: Final = 20  # a server may reject any nonce, and sends a new one (section 6.5)
-_REPEAT_PAUSES_S: Final = (0.5, 1, 2, 4)  # all other domains wait meanwhile
-_LONGEST_REPEAT_PAUSE_S: Final = 10  # a server that asks for more gets a later order instead
-_REQUEST_TIMEOUT: Final = aiohttp.ClientTimeout(total=30)  # leaves an order the time to repeat it
+_MAX_POLL_S: Final = 5
+_MAX_FINALIZATION: Final = timedelta(hours=2)  # ends a thread that its caller has long left
 
 
-class _Interrupted(Unavailable):
-    """A request has got no response or an error of the server, so it may succeed if repeated."""
+class _NewOrder(messages.NewOrder):
+    """An order that can name the certificate that it replaces (RFC 9773), unlike the library's."""
+
+    replaces: str = josepy.field("replaces", omitempty=True)
 
 
-class _Reply(NamedTuple):
-    """The body of a response, its header Location, and its error if it has failed."""
+async def suggested_time_s(ca: Ca, pem: bytes) -> float | None:
+    """Return a random Unix time in the window in which `ca` wants a certificate to be replaced.
 
-    body: bytes
-    location: str
-    error: str = ""
-
-
-class AcmeClient:
-    """An account at an ACME server.
-
-    `publish` is given a challenge, and returns once the proxy can answer it. `retry_after_s` is the
-    pause that the server has asked for in its last response. `credentials` are those for external
-    account binding (section 7.3.4), if the user has given any.
-
-    Requests that change nothing are repeated after a passing failure. Otherwise an order could lose
-    a certificate that has been issued, and that counts towards the server's limits.
+    The result is None if `ca` suggests no windows.
     """
+    with closing(Transport(ca.roots)) as transport, _plain_errors():
+        network = Network(transport, None)
+        directory = await in_thread(client.ClientV2.get_directory, ca.url, network)
+        renew_at, _ = await in_thread(client.ClientV2(directory, network).renewal_time, pem)
+    return renew_at.timestamp() if renew_at else None
 
-    def __init__(
-        self,
-        session: aiohttp.ClientSession,
-        key: AccountKey,
-        publish: Callable[[Json], Awaitable[None]],
-        credentials: str = "",
-    ) -> None:
-        self._session = session
-        self._key = key
-        self._publish = publish
-        self._credentials = re.fullmatch(ACCOUNT_LINE, credentials, re.ASCII)
-        self._account_url = ""
-        self._nonce = ""
-        self._nonce_url = ""
-        self.retry_after_s = 0
 
-    async def order(self, directory: str, email: str, name: str, csr: str, kind: str) -> bytes:
-        """Return the chain for the domain `name` and its signing request `csr` (section 7.4).
+class Account:
+    """The account of a key at `ca`; `open` comes first, and `transport` is closed at the end."""
 
-        `directory` is the server's URL, and `kind` is the type of challenge to prefer.
+    def __init__(self, ca: Ca, key_pem: bytes, transport: Transport) -> None:
+        self._ca = ca
+        self._key = josepy.JWKEC.load(key_pem)
+        self._transport = transport
+        self._network = Network(transport, self._key)
+        self._client = client.ClientV2(messages.Directory({}), self._network)
+
+    async def open(self) -> str:
+        """Find or create the account, and return its URL.
 
         Raises:
-            Unavailable: the server refuses a request, or cannot validate the domain.
+            Unavailable: the server cannot be reached, or refuses a request.
         """
-        urls = await self._open_account(directory, email)
-        domain = {"type": "dns", "value": name}
-        created = await self._post(urls["newOrder"], {"identifiers": [domain]})
-        [authorization_url] = json.loads(created.body)["authorizations"]
-        await self._authorize(authorization_url, domain, kind)
+        with _plain_errors():
+            url = await in_thread(self._log_in)
+        self._network.account = messages.RegistrationResource(uri=url, body=messages.Registration())
+        return url
 
-        order = await self._read(created.location, wait_while="pending")
-        order = await self._finalize(created.location, order["finalize"], csr)
-        return (await self._repeated(partial(self._post, order["certificate"], None))).body
+    async def order(
+        self, name: str, csr: str, kind: str, publish: Callable[[Json], Awaitable[None]], old: bytes
+    ) -> bytes:
+        """Return the chain for the domain `name` and its signing request `csr` (section 7.4).
 
-    async def account_url(self, directory: str, email: str) -> str:
-        """Return the URL of the key's account, for another client; raises as `order`."""
-        await self._open_account(directory, email)
-        return self._account_url
+        `kind` is the type of challenge to prefer. `publish` is given a challenge, and returns once
+        the proxy can answer it. `old` is the certificate to replace, if there is one.
 
-    async def _open_account(self, directory: str, email: str) -> Json:
-        """Find or create the account, and return the server's URLs."""
-        urls: Json = json.loads((await self._repeated(partial(self._get, directory))).body)
-        self._nonce_url = urls["newNonce"]
-        needs_binding = urls.get("meta", {}).get("externalAccountRequired")
-        if needs_binding or self._credentials is not None:
-            await self._find_account(urls["newAccount"])
-        if needs_binding and not self._account_url and self._credentials is None:
-            raise Unavailable(
-                f"{directory} requires account credentials: run 'stack proxy up --ca-account FILE'"
+        Raises:
+            Unavailable: as `open`, or the server cannot validate the domain.
+        """
+        with _plain_errors():
+            created = await in_thread(self._new_order, name, old)
+            body = messages.Order.from_json(created.json())
+            [authorization_url] = body.authorizations
+            await self._authorize(authorization_url, kind, publish)
+            order = messages.OrderResource(
+                body=body, uri=created.headers["Location"], csr_pem=csr.encode()
             )
-        if not self._account_url:
-            await self._log_in(urls["newAccount"], email)
-        return urls
+            deadline = datetime.now() + _MAX_FINALIZATION  # noqa: DTZ005, TID251 - the library's clock
+            order = await in_thread(self._client.finalize_order, order, deadline)
+        return order.fullchain_pem.encode()
 
-    async def _find_account(self, url: str) -> None:
-        """Look for the key's account, as some servers accept credentials only once."""
-        try:
-            reply = await self._repeated(partial(self._post, url, {"onlyReturnExisting": True}))
-        except _Interrupted:
-            raise
-        except Unavailable:  # there is none yet
-            return
-        self._account_url = reply.location
+    def _log_in(self) -> str:
+        """Return the URL of the key's account, which is bound to the user's if it is new."""
+        network = self._network
+        directory = network.repeated(lambda: self._client.get_directory(self._ca.url, network))
+        self._client.directory = directory
+        credentials = re.fullmatch(ACCOUNT_LINE, self._ca.credentials, re.ASCII)
+        binding = None
+        if credentials or self._client.external_account_required():
+            with suppress(messages.Error):  # some servers accept credentials only once
+                existing = messages.NewRegistration(only_return_existing=True)
+                return self._post(directory["newAccount"], existing).headers["Location"]
+            if credentials is None:
+                raise Unavailable(
+                    f"{self._ca.url} requires account credentials:"
+                    " run 'stack proxy up --ca-account FILE'"
+                )
+            binding = messages.ExternalAccountBinding.from_data(
+                self._key.public_key(), credentials["key_id"], credentials["mac_key"], directory
+            )
+        account = messages.NewRegistration.from_data(
+            email=self._ca.email or None,
+            external_account_binding=binding,
+            terms_of_service_agreed=True,
+        )
+        return self._post(directory["newAccount"], account).headers["Location"]
 
-    async def _log_in(self, url: str, email: str) -> None:
-        """Create an account for the key, or find the one that it has."""
-        contacts = [f"mailto:{email}"] if email else []
-        account: Json = {"termsOfServiceAgreed": True, "contact": contacts}
-        if self._credentials is not None:
-            key_id, mac_key = self._credentials.group("key_id", "mac_key")
-            account["externalAccountBinding"] = self._key.binding(url, key_id, mac_key)
-        reply = await self._repeated(partial(self._post, url, account))
-        self._account_url = reply.location
-
-    async def _authorize(self, url: str, domain: Json, kind: str) -> None:
-        """Have the server validate the domain, unless it reuses an earlier validation."""
-        authorization = await self._read(url)
-        if authorization["status"] != "pending":
-            return
-        offers = {offer["type"]: offer for offer in authorization["challenges"]}
-        challenge = offers.get(kind) or offers["http-01"]
-        answer = f"{challenge['token']}.{self._key.thumbprint}"
-        await self._publish({**challenge, "identifier": domain, "keyAuthorization": answer})
-        await self._post(challenge["url"], {})
-        await self._read(url, wait_while="pending")
-
-    async def _finalize(self, order_url: str, url: str, csr: str) -> Json:
-        """Send the signing request, and return the order once it has its certificate."""
-        csr_der = b64decode(csr.split("-----")[2])  # what stands between PEM's BEGIN and END lines
-        try:
-            await self._post(url, {"csr": base64url(csr_der)})
-        except _Interrupted:
-            order = await self._read(order_url)
-            if order["status"] == "ready":  # otherwise only the response was lost
-                raise
-        return await self._read(order_url, wait_while="processing")
-
-    async def _read(self, url: str, wait_while: str = "") -> Json:
-        """Return an order or an authorization, once it has left the status `wait_while`."""
-        pause_s = _FIRST_POLL_S
-        while True:
-            reply = await self._repeated(partial(self._post, url, None))
-            resource = json.loads(reply.body)
-            if resource["status"] != wait_while:
-                break
-            await asyncio.sleep(max(pause_s, self.retry_after_s))
-            pause_s = min(2 * pause_s, _LONGEST_POLL_S)
-        if resource["status"] == "invalid":
-            raise Unavailable(_why_invalid(resource))
-        return dict(resource)
-
-    async def _repeated(self, request: Callable[[], Awaitable[_Reply]]) -> _Reply:
-        """Make a request that changes nothing, and repeat it while it is interrupted."""
-        for pause_s in _REPEAT_PAUSES_S:
+    def _new_order(self, name: str, old: bytes) -> requests.Response:
+        """Create an order, which a server may exempt from its limits if it replaces `old`."""
+        url = self._client.directory["newOrder"]
+        domain = messages.Identifier(typ=messages.IDENTIFIER_FQDN, value=name)
+        if old and hasattr(self._client.directory, "renewalInfo"):
             try:
-                return await request()
-            except _Interrupted:
-                if self.retry_after_s > _LONGEST_REPEAT_PAUSE_S:
+                old_id = ".".join(map(josepy.encode_b64jose, issuer_key_and_serial(old)))
+                return self._post(url, _NewOrder(identifiers=[domain], replaces=old_id))
+            except messages.Error, Interrupted, ValueError:
+                # The server may not know `old`, or a failed order has named it. Neither may stop
+                # the renewal.
+                if self._transport.retry_after_s:
                     raise
-            await asyncio.sleep(max(pause_s, self.retry_after_s))
-        return await request()
+        return self._post(url, _NewOrder(identifiers=[domain]))
 
-    async def _get(self, url: str) -> _Reply:
-        """Send a request that needs no signature."""
-        reply = await self._send("GET", url)
-        if reply.error:
-            raise Unavailable(reply.error)
-        return reply
+    async def _authorize(
+        self, url: str, kind: str, publish: Callable[[Json], Awaitable[None]]
+    ) -> None:
+        """Have the server validate the domain, unless it reuses an earlier validation.
 
-    async def _post(self, url: str, payload: Json | None, retries: int = _NONCE_RETRIES) -> _Reply:
-        """Send a signed request, which only reads if it has no payload (section 6.3)."""
-        if not self._nonce:
-            await self._repeated(partial(self._get, self._nonce_url))
-        signer = {"kid": self._account_url} if self._account_url else {"jwk": self._key.public}
-        signed = self._key.sign({"url": url, "nonce": self._nonce, **signer}, payload)
-        reply = await self._send("POST", url, signed)
-        if not reply.error:
-            return reply
-        if retries and b":badNonce" in reply.body:
-            return await self._post(url, payload, retries - 1)
-        raise Unavailable(reply.error)
+        The library knows no challenge for TLS, and its own polling ignores Retry-After.
+        """
+        authorization = (await in_thread(self._post, url, None)).json()
+        if authorization["status"] == "pending":
+            offers = {offer["type"]: offer for offer in authorization["challenges"]}
+            challenge = offers.get(kind) or offers["http-01"]
+            answer = f"{challenge['token']}.{josepy.encode_b64jose(self._key.thumbprint())}"
+            domain = authorization["identifier"]
+            await publish({**challenge, "identifier": domain, "keyAuthorization": answer})
+            ready = challenges.KeyAuthorizationChallengeResponse(key_authorization=answer)
+            await in_thread(self._post, challenge["url"], ready)
+        pause_s = _FIRST_POLL_S
+        while authorization["status"] == "pending":
+            await asyncio.sleep(max(pause_s, self._transport.retry_after_s))
+            pause_s = min(2 * pause_s, _MAX_POLL_S)
+            authorization = (await in_thread(self._post, url, None)).json()
+        if authorization["status"] != "valid":
+            tried = authorization.get("challenges", ())
+            reasons = (offer["error"]["detail"] for offer in tried if offer.get("error"))
+            raise Unavailable(next(reasons, f"the authorization is {authorization['status']}"))
 
-    async def _send(self, method: str, url: str, signed: Json | None = None) -> _Reply:
-        """Send one request, and keep the nonce and the pause that its response names."""
-        headers = {"User-Agent": "stackyard"}
-        if signed is not None:
-            headers["Content-Type"] = "application/jose+json"
-        self._nonce = ""
-        self.retry_after_s = 0
-        try:
-            async with self._session.request(
-                method, url, json=signed, headers=headers, timeout=_REQUEST_TIMEOUT
-            ) as response:
-                body = await response.read()
-        except aiohttp.ClientSSLError:
-            raise  # an untrusted certificate does not pass by itself
-        except (aiohttp.ClientError, TimeoutError) as error:
-            raise _Interrupted(str(error) or f"{url} does not respond") from error
-        self._nonce = response.headers.get("Replay-Nonce", "")
-        wait = response.headers.get("Retry-After", "")
-        self.retry_after_s = min(int(wait), MAX_RETRY_AFTER_S) if wait.isdecimal() else 0
-        if response.ok:
-            return _Reply(body=body, location=response.headers.get("Location", ""))
-        problem = json.loads(body) if response.content_type.endswith("json") else {}
-        text = problem.get("detail") or f"{url} responds with status {response.status}"
-        if response.status >= HTTPStatus.INTERNAL_SERVER_ERROR:
-            raise _Interrupted(text)
-        return _Reply(body=body, location="", error=text)
+    def _post(self, url: str, message: josepy.JSONDeSerializable | None) -> requests.Response:
+        """Send a signed request, which only reads if it has no message (section 6.3)."""
+        return self._network.post(url, message, new_nonce_url=self._client.directory["newNonce"])
 
 
-def _why_invalid(resource: Json) -> str:
-    """Return the error of an order or an authorization, or else that of one of its challenges."""
-    for part in (resource, *resource.get("challenges", ())):
-        if error := part.get("error"):
-            return str(error["detail"])
-    return "the order is invalid"
+@contextmanager
+def _plain_errors() -> Iterator[None]:
+    """Raise the server's own words, which the library's errors hide or wrap in codes."""
+    try:
+        yield
+    except errors.IssuanceError as failure:
+        raise Unavailable(failure.error.detail or str(failure.error)) from None
+    except messages.Error as refusal:
+        raise Unavailable(refusal.detail or str(refusal)) from None
+    except errors.ARIError as failure:
+        raise Unavailable(str(failure.__cause__ or failure.args[0])) from None

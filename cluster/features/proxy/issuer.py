@@ -7,7 +7,7 @@ certificates, the account and the last attempt for each domain in the cluster's 
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from contextlib import nullcontext, suppress
+from contextlib import closing, nullcontext, suppress
 from functools import partial
 from typing import Final
 
@@ -15,13 +15,12 @@ import aiohttp
 from msgspec.json import encode
 from msgspec.structs import replace
 
-from cluster.ca.account_key import AccountKey
 from cluster.ca.authority import Authority, new_key_and_request, new_placeholder, new_root_ca
+from cluster.ca.credentials import in_sec1
 from cluster.ca.identity import read_site_certificate
 from cluster.errors import Unavailable
 from cluster.features.interface import ManagerContext
 from cluster.features.proxy import attempts, previews, storage
-from cluster.features.proxy.acme import AcmeClient
 from cluster.features.proxy.attempts import Attempt
 from cluster.features.proxy.certificates import can_order, own_certificate
 from cluster.features.proxy.dns_zones import dns_settings_for
@@ -34,7 +33,6 @@ from cluster.runtime.task_group import unavailable_after
 from cluster.store.proxy import is_ordinary_domain, lacking_ports
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
-from cluster.system.outside_tls import client_context
 from stack.engine_api.dns_challenge import DnsSettings
 from stack.engine_api.proxy import PROBE_PATH
 
@@ -181,20 +179,25 @@ class Issuer:
                 cert_pem=account["root.crt"].decode(), key_pem=account["root.key"].decode()
             )
             return Authority(root).sign_site(csr, name, self._clock.now()).encode()
-        key = AccountKey(next(pem for file, pem in account.items() if file.endswith(".key")))
-        kind = attempts.challenge_kind(attempt, lacking_ports(self._store.view()))
+        # Other nodes, and a leader without such orders, do not need the library's memory.
+        from cluster.features.proxy.acme import Account
+        from cluster.features.proxy.acme_network import Transport
+
+        key = next(pem for file, pem in account.items() if file.endswith(".key"))
+        state = self._store.view()
+        kind = attempts.challenge_kind(attempt, lacking_ports(state))
+        old = storage.read(state, ca.directory(name)).get(f"{name}.crt", b"")
         publish = partial(self._publish, ca, name, attempt)
-        connector = aiohttp.TCPConnector(ssl=client_context(ca.roots))
-        async with aiohttp.ClientSession(connector=connector, trust_env=True) as session:
-            client = AcmeClient(session, key, publish, ca.credentials)
+        with closing(Transport(ca.roots)) as transport:
+            client = Account(ca, key, transport)
             try:
+                account_url = await client.open()
                 if dns is None:
-                    return await client.order(ca.url, ca.email, name, csr, kind)
-                account_url = await client.account_url(ca.url, ca.email)
+                    return await client.order(name, csr, kind, publish, old)
             finally:
-                attempt.retry_after_s = client.retry_after_s
-                attempt.pause_s = max(attempt.pause_s, client.retry_after_s)
-        order = DnsOrder(dns, ca, account_url, key.in_sec1(), csr)
+                attempt.retry_after_s = transport.retry_after_s
+                attempt.pause_s = max(attempt.pause_s, transport.retry_after_s)
+        order = DnsOrder(dns, ca, account_url, in_sec1(key), csr)
         return await self._order_by_dns(name, order, attempt)
 
     async def _order_by_dns(self, name: str, order: DnsOrder, attempt: Attempt) -> bytes:

@@ -88,6 +88,8 @@ async def test_a_node_that_is_no_manager_loads_features_only_for_their_routes(
             assert await api("GET", "/stackyard/volumes") == await api("GET", "/services")
             assert "cluster.features.volumes.routes" in OF_MANAGERS.findall(imports.read_text())
             assert (await api("GET", "/stackyard/unknown"))[0] == 404
+            assert "cluster.features.proxy.issuer" in imports.read_text()
+            assert "josepy" not in imports.read_text(), "only an order needs it"
     finally:
         daemon.terminate()
         await daemon.wait()
