@@ -83,7 +83,7 @@ class Transport(HTTPAdapter):
         text = problem.get("detail") or f"{request.url} responds with status {response.status_code}"
         if response.status_code >= HTTPStatus.INTERNAL_SERVER_ERROR:
             raise Interrupted(text)
-        raise messages.Error(typ=problem.get("type", ""), detail=text)
+        raise messages.Error.from_json({"type": problem.get("type", ""), "detail": text})
 
 
 class Network(client.ClientNetwork):
