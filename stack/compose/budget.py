@@ -2,14 +2,17 @@
 
 Aliases, variables, includes, ``extends`` and environment files each let a small text stand for a
 large one. Every step of `stack.compose.resolve` that does so spends its result from a `Budget`. A
-step has a limit of its own, so the work ends at most one step after the budget.
+step has a limit of its own, so the work ends at most one step after the budget. Ranges of ports
+are counted before they are expanded, and again when ``extends`` and includes have repeated them.
 """
 
+import re
+from collections.abc import Iterable
 from collections.abc import Mapping as AbstractMapping
 from typing import Final, NamedTuple
 
 from stack.compose.tree import Mapping, Mark, Node, Scalar
-from stack.errors import ProjectTooLarge
+from stack.errors import ProjectTooLarge, UsageError
 
 MAX_VALUES: Final = 400_000
 MAX_CHARACTERS: Final = 32 * 1024 * 1024
@@ -17,6 +20,12 @@ MAX_CHARACTERS: Final = 32 * 1024 * 1024
 
 MAX_MERGED_VALUES: Final = 2_000_000
 """A merge goes through all earlier values again, but each costs far less than loading it."""
+
+MAX_PORTS: Final = 80_000
+"""Expanded, a port is five values, so that more would exceed `MAX_VALUES` anyway."""
+
+_RANGE: Final = re.compile(r"\b([0-9]{1,5})-([0-9]{1,5})\b")
+_HIGHEST_PORT: Final = 65_535
 
 _VALUES_PER_DOCUMENT: Final = 20
 """What a document costs besides its values, so that very many empty ones are refused too."""
@@ -90,6 +99,45 @@ def size_of(root: Node) -> Size:
         else:
             nodes += node.items
     return Size(len(nodes), characters)
+
+
+def check_port_count(root: Mapping) -> None:
+    """Refuse a project, in short or long syntax, whose ranges stand for too many ports.
+
+    Raises:
+        ProjectTooLarge: it has more than `MAX_PORTS`.
+    """
+    count = 0
+    for section in ("services", "jobs"):
+        for name, service in root.entries_at(section).items():
+            for port in service.value.items_at("ports"):
+                count += _port_count(port.text or port.text_at("published"))
+                if count > MAX_PORTS:
+                    raise ProjectTooLarge(
+                        f"{port.mark}: {section}.{name}.ports: the project has more than"
+                        f" {MAX_PORTS} ports, with ranges expanded: publish smaller ranges"
+                    )
+
+
+def check_published(texts: Iterable[str]) -> None:
+    """Refuse values of --publish that stand for more ports than a service can have.
+
+    Raises:
+        UsageError: they do.
+    """
+    count = sum(map(_port_count, texts))
+    if count > _HIGHEST_PORT:
+        problem = f"{count} ports, with ranges expanded, but the limit is {_HIGHEST_PORT}"
+        raise UsageError(f"--publish: {problem}: publish smaller ranges")
+
+
+def _port_count(text: str) -> int:
+    """Return how many ports a text such as ``8000-8009:80`` stands for.
+
+    An invalid range counts as one port, so that its parser can say what is wrong with it.
+    """
+    ranges = (range(int(first), int(last) + 1) for first, last in _RANGE.findall(text))
+    return max((len(ports) for ports in ranges if ports and ports[-1] <= _HIGHEST_PORT), default=1)
 
 
 def _too_large(mark: Mark, problem: str) -> ProjectTooLarge:

@@ -14,7 +14,7 @@ from typing import NamedTuple
 import msgspec
 
 from stack.compose import variables
-from stack.compose.budget import Budget, Size, size_of
+from stack.compose.budget import Budget, Size, check_port_count, size_of
 from stack.compose.casts import cast
 from stack.compose.consistency import check_objects, check_services
 from stack.compose.env_file import decode_env_text, read_env_text
@@ -31,7 +31,6 @@ from stack.compose.normalise import (
     without_absent_dependencies,
 )
 from stack.compose.paths import BaseDirectory, resolve_paths, with_current_directory
-from stack.compose.port_counts import check_port_count
 from stack.compose.short_syntax import expand
 from stack.compose.source import Source
 from stack.compose.structure import check_required, check_structure

@@ -12,10 +12,10 @@ from ipaddress import ip_address
 
 from msgspec.structs import replace
 
+from stack.compose.budget import check_port_count
 from stack.compose.interpolation import Unfilled
 from stack.compose.keys import ALL_GPUS, MAX_ITEMS, ROOT, Form, Key
 from stack.compose.normalise import required_by_default
-from stack.compose.port_counts import check_port_count
 from stack.compose.tree import (
     RESET,
     Entry,

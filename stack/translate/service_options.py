@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import msgspec
 
-from stack.compose.port_counts import check_published
+from stack.compose.budget import check_published
 from stack.engine.payloads import Json
 from stack.errors import UsageError
 from stack.translate import option_values as v

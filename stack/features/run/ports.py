@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
-from stack.compose.port_counts import check_published
+from stack.compose.budget import check_published
 from stack.compose.short_syntax import port_entries
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, node_name
