@@ -18,13 +18,10 @@ HELD_PARTS: Final = 64
 """So many parts of 16 KiB wait for a match later in their line; earlier parts are left out."""
 
 _ESCAPE_CODE: Final = re.compile(
-    r"""\x1b(?:
-        \[ (?:[ -?]*+ [@-~])?  # a colour, or a move of the cursor
-        | \] (?:[^\x07\x1b\n]*+ (?:\x07|\x1b\\))?  # a title, or the address of a link
-        | [PX^_] (?:[^\x1b\n]*+ \x1b\\)?  # data for the terminal
-        | [ -/]*+ [0-~]?
-    )""",
-    re.VERBOSE,
+    r"\x1b\[(?:[ -?]*+[@-~])?"  # a colour, or a move of the cursor
+    r"|\x1b\](?:[^\x07\x1b\n]*+(?:\x07|\x1b\\))?"  # a title, or the address of a link
+    r"|\x1b[PX^_](?:[^\x1b\n]*+\x1b\\)?"  # data for the terminal
+    r"|\x1b[ -/]*+[0-~]?"
 )
 """The codes of ECMA-48. Of a code without a proper end, this is only the beginning."""
 
