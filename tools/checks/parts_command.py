@@ -218,7 +218,7 @@ def run_parts(
 
 
 def print_run(result: PartResult) -> None:
-    """Print how the last run of a part ended."""
+    """Print how the last run of a part ended, with its errors, as a time limit may cut off the summary."""
     run = result.runs[-1]
     counts = [
         f"{run.count(outcome)} {outcome}"
@@ -231,7 +231,10 @@ def print_run(result: PartResult) -> None:
     name = result.part.name
     if result.part.engine != NO_ENGINE:
         name += f" (engine {result.part.engine})"
-    print(f"{as_minutes(run.seconds)}  {name}: {again}{', '.join(counts)}", flush=True)
+    print(f"{as_minutes(run.seconds)}  {name}: {again}{', '.join(counts)}")
+    for record in result.failed:
+        print("\n".join(f"        {line}" for line in error_of(record)))
+    sys.stdout.flush()
 
 
 def print_summary(results: Sequence[PartResult]) -> int:

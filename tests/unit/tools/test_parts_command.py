@@ -12,6 +12,7 @@ from tools.checks.parts_command import (
     Pytest,
     cpu_table,
     parts_named,
+    print_run,
     print_summary,
     releases_of,
     run_parts,
@@ -145,3 +146,9 @@ def test_a_failure_is_repeated_once_all_parts_have_begun_and_a_core_is_free(
     assert [len(result.runs) for result in results] == [2, 1, 1]
     assert runner.ended[-1] == last
     assert [name for name in runner.ended if name != "long"] == ["unstable", "short", "unstable"]
+
+
+def test_the_errors_of_a_part_are_printed_when_it_ends(capsys: pytest.CaptureFixture[str]) -> None:
+    failure = TestRecord("a.py::x", "failed", text="    assert runs\nE   no task runs")
+    print_run(PartResult(Part("some", "28"), [Run(1, 1, {failure.name: failure})]))
+    assert capsys.readouterr().out.endswith("1 failed\n        a.py::x\n        E   no task runs\n")
