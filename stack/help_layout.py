@@ -6,12 +6,10 @@ name are shown. Its other names are second spellings: they work, but help and co
 
 import re
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
-
-if TYPE_CHECKING:
-    from click.shell_completion import CompletionItem
+lazy from click.shell_completion import CompletionItem
 
 
 class SectionedCommand(click.Command):

@@ -13,6 +13,8 @@ import os
 import stat
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+lazy import tempfile  # slow to import
+lazy import threading  # few commands read pipes
 
 MAX_FILE_BYTES = 1024 * 1024
 """Limit for every file of a project; larger ones are probably mistakes."""
@@ -123,8 +125,6 @@ def readable_copy(path: str) -> Iterator[str]:
     if os.path.isfile(path):
         yield path
         return
-    import tempfile  # slow to import
-
     with tempfile.TemporaryFile() as file:  # it has no name, so no key is left behind
         file.write(content)
         file.seek(0)
@@ -171,8 +171,6 @@ def _read_once(path: str, mode: int, *, is_limited: bool) -> bytes | OSError:
     Only a named pipe may lack a writer, so the others have no time limit. A thread waits for the
     content, as a read that does not block cannot tell a late writer from an empty pipe.
     """
-    import threading  # few commands read pipes
-
     results: list[bytes | OSError] = []
     is_fifo = stat.S_ISFIFO(mode)
 

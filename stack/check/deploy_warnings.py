@@ -8,6 +8,7 @@ from stack.check.rules import RULES
 from stack.compose.source import read_from_disk
 from stack.translate.object_names import scoped
 from stack.translate.stack_spec import StackSpec
+lazy from stack.check.kept_storage import kept_storage  # which takes time to load
 
 
 def deploy_warnings(
@@ -30,8 +31,6 @@ def deploy_warnings(
     rules = {rule.id: rule for rule in RULES if rule.in_deploy and rule.id not in ignored}
     findings = [rule.finding(*found) for rule in rules.values() for found in rule.find(project)]
     if sum(one.is_pinned and one.has("volumes") for one in project.services) > 1:
-        from stack.check.kept_storage import kept_storage  # which takes time to load
-
         findings += kept_storage(project, wanted)
     services = _changed_services(project, wanted, changed)
     for rule_id, rule in rules.items():

@@ -18,6 +18,10 @@ from stack.engine.payloads import Json
 from stack.engine_api.well_known import EXTENSION_LABEL, PLAIN_IMAGE
 from stack.errors import ComposeError
 from stack.translate.stack_spec import StackSpec, stack_spec
+lazy from cluster.rules.images import image_problems  # an unchanged stack needs no rules
+lazy from cluster.rules.schedules import request_problem
+lazy from cluster.rules.stacks import stack_problems  # not all importers apply the rules
+lazy from stack.check.compose_keys import place_of, place_of_key  # most projects have no such text
 
 _INSTEAD: Final = {
     ("service", "Name"): "rename the service; an alias in its networks can keep the old name",
@@ -67,8 +71,6 @@ def _with_line(root: Tree, text: str) -> str:
 
 def _mark_of(root: Tree, text: str) -> Mark:
     """Return the place of the key with which a text begins."""
-    from stack.check.compose_keys import place_of_key  # most projects have no such text
-
     return place_of_key(root, text.partition(": ")[0]).mark
 
 
@@ -78,8 +80,6 @@ def refusals(wanted: StackSpec, present: Iterable[Json] = ()) -> list[Refusal]:
     `present` are the specs of the stack's running services, which may keep settings that a new
     service would be refused.
     """
-    from cluster.rules.stacks import stack_problems  # not all importers apply the rules
-
     requests = _requests(wanted)
     found: dict[tuple[str, int, str], Refusal] = {}
     seen: set[tuple[str, int, str]] = set()
@@ -105,12 +105,11 @@ def refusals(wanted: StackSpec, present: Iterable[Json] = ()) -> list[Refusal]:
 def unfollowed_schedules(wanted: StackSpec) -> Iterator[str]:
     """Yield a note for each service whose labels of swarm-cronjob would start no job."""
     for request in wanted.services:
-        if "swarm.cronjob.enable" in request["Labels"]:
-            from cluster.rules.schedules import request_problem
-
-            if problem := request_problem(request):
-                key = request["Name"].removeprefix(f"{wanted.name}_")
-                yield f"services.{key}.deploy.labels: the schedule is not followed: {problem}"
+        if "swarm.cronjob.enable" not in request["Labels"]:
+            continue
+        if problem := request_problem(request):
+            key = request["Name"].removeprefix(f"{wanted.name}_")
+            yield f"services.{key}.deploy.labels: the schedule is not followed: {problem}"
 
 
 def misnamed_images(root: Tree) -> Iterator[str]:
@@ -122,8 +121,6 @@ def misnamed_images(root: Tree) -> Iterator[str]:
         for path, node in containers.items():
             image = node.text_at("image")
             if image and not re.fullmatch(PLAIN_IMAGE, image):
-                from cluster.rules.images import image_problems  # an unchanged stack needs no rules
-
                 for problem in image_problems(f"services.{name}{path}.image", image):
                     yield _with_line(root, f"{problem.place}: {problem.text}")
 
@@ -150,8 +147,6 @@ def _requests(wanted: StackSpec) -> Mapping[str, tuple[Json, ...]]:
 def _placed(
     wanted: StackSpec, kind: str, request: Json, member: str, text: str, skipped: int = 0
 ) -> tuple[KeyLocation, str]:
-    from stack.check.compose_keys import place_of  # most projects are refused nothing
-
     assert wanted.tree is not None
     instead = _INSTEAD.get((kind, member))
     place = place_of(wanted.tree, kind, request, member, skipped)

@@ -3,7 +3,7 @@
 `stack.cli.commands` has the table of the commands, and `stack.cli.main` runs the group.
 """
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 lazy from click.shell_completion import CompletionItem
@@ -20,11 +20,15 @@ from stack.console.command_context import ARGUMENTS, add_server_notes
 from stack.console.terminal import ANSI_CHOICES, say, use_ansi
 from stack.errors import StackError, Unaccepted
 from stack.help_layout import SectionedGroup
-
-if TYPE_CHECKING:
-    from stack.engine.client import EngineClient
-    from stack.engine.payloads import Json
-    from stack.features.run.request import ServiceOfFiles
+lazy from stack.cli.deployments.single_service import request_from_files
+lazy from stack.cli.name_completion import complete_contexts, complete_names  # slow to import
+lazy from stack.cli.suggestions import IN_GROUPS, suggest  # only errors need the tables
+lazy from stack.console.consent import way_past  # `stack --help` does not need it
+lazy from stack.engine.client import EngineClient
+lazy from stack.engine.payloads import Json
+lazy from stack.engine_api.wording import as_sentence
+lazy from stack.features.run.request import ServiceOfFiles
+lazy from stack.version import package_version  # slow to import
 
 _PROJECT_COMMANDS = ("down", "stop", "start", "restart", "pull")
 
@@ -40,8 +44,6 @@ class RootGroup(SectionedGroup):
         """Import a command."""
         command = import_command(cmd_name)
         if command and ctx.resilient_parsing:  # for a completion
-            from stack.cli.name_completion import complete_names
-
             complete_names(command)
         return command
 
@@ -72,24 +74,18 @@ class RootGroup(SectionedGroup):
         """Fail with advice if a command does not exist, or the one that `rest` names in a group."""
         command = import_command(name)
         if command is None and not name.startswith("-"):
-            from stack.cli.suggestions import suggest  # only errors need the tables
-
             advice = suggest(name, self.list_commands(ctx))
             ctx.fail(f"No such command {name!r}. {advice}".rstrip())
-        if isinstance(command, click.Group) and rest and rest[0] not in command.commands:
-            from stack.cli.suggestions import IN_GROUPS
-            from stack.engine_api.wording import as_sentence
-
-            if hint := IN_GROUPS.get((name, rest[0])):
-                ctx.fail(f"No such command '{name} {rest[0]}'. {as_sentence(hint)}")
+        if not isinstance(command, click.Group) or not rest or rest[0] in command.commands:
+            return
+        if hint := IN_GROUPS.get((name, rest[0])):
+            ctx.fail(f"No such command '{name} {rest[0]}'. {as_sentence(hint)}")
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the command; add to its error which server was asked, if that may matter."""
         try:
             return super().invoke(ctx)
         except Unaccepted as error:
-            from stack.console.consent import way_past  # `stack --help` does not need it
-
             error.add_note(way_past(ctx, error.losses))
             raise
         except StackError as error:
@@ -124,23 +120,15 @@ def _lacks_subcommand(words: list[str]) -> bool:
 
 
 def _complete_contexts(_ctx: object, _param: object, incomplete: str) -> list[CompletionItem]:
-    from stack.cli.name_completion import complete_contexts  # slow to import
-
     return complete_contexts(incomplete)
 
 
 def _request_from_files(client: EngineClient, service: ServiceOfFiles) -> Json:
-    from stack.cli.deployments.single_service import (
-        request_from_files,  # takes as long as a short run
-    )
-
     return request_from_files(client, service)
 
 
 def _print_version(ctx: click.Context, param: object, value: bool) -> None:  # noqa: ARG001, FBT001
     if value and not ctx.resilient_parsing:
-        from stack.version import package_version  # slow to import
-
         say(f"stack, version {package_version()}")
         ctx.exit()
 

@@ -5,6 +5,7 @@
 
 from collections.abc import Sequence
 from typing import Final
+lazy from difflib import get_close_matches
 
 import click
 
@@ -82,8 +83,6 @@ _DESTRUCTIVE_WORDS: Final = frozenset(
 
 def suggest(name: str, commands: Sequence[str]) -> str:
     """Return a sentence about what to use instead of an unknown command; "" if none is similar."""
-    from difflib import get_close_matches
-
     if name not in INSTEAD:
         similar = get_close_matches(
             name.lower(), [*commands, *INSTEAD], n=1, cutoff=_MIN_SIMILARITY

@@ -20,6 +20,7 @@ from stack.engine.endpoint import STACKD_SOCKET, find_address
 from stack.engine.transport import open_socket
 from stack.errors import EngineUnreachable, UsageError
 from stack.version import package_version
+lazy from stack.cli.migrate import migrate_here  # slow to import
 
 
 @click.group()
@@ -80,8 +81,6 @@ def migrate(
 
     'stack migrate' runs this command on the server.
     """
-    from stack.cli.migrate import migrate_here  # slow to import
-
     migrate_here(
         ctx, action, projects, discards_files=discards_files, timeout_s=timeout_s, parent=parent
     )

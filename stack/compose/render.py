@@ -2,6 +2,7 @@
 
 import json
 from typing import Any, NamedTuple
+lazy import hashlib  # loads OpenSSL
 
 from stack.compose.interpolation import Unfilled
 from stack.compose.jobs import jobs_apart
@@ -118,8 +119,6 @@ def _list_pairs(service: dict[str, Plain]) -> None:
 
 def service_hashes(shown: dict[str, Plain]) -> dict[str, str]:
     """The config hash of each service, without replicas and options of builds and pulls."""
-    import hashlib  # loads OpenSSL
-
     hashes: dict[str, str] = {}
     for name, service in shown["services"].items():
         kept = {key: value for key, value in service.items() if key not in _NOT_RUNNING}

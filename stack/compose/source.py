@@ -8,6 +8,7 @@ import os
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
+lazy from difflib import get_close_matches  # only for errors
 
 import msgspec
 
@@ -253,8 +254,6 @@ def _remedy(directory: str) -> str:
 
 
 def _resembles_default_name(name: str) -> bool:
-    from difflib import get_close_matches  # only for errors
-
     has_suffix = ".yml" in name or ".yaml" in name
     if "compose" in name and has_suffix:
         return True

@@ -7,6 +7,7 @@ a schema library takes longer than all the rest of loading, and does not know li
 
 import re
 from collections.abc import Iterable
+lazy from difflib import get_close_matches  # only for errors
 
 from stack.compose.interpolation import Unfilled
 from stack.compose.keys import ROOT, TEXT, Key
@@ -176,8 +177,6 @@ def one_of(names: Iterable[str]) -> str:
 
 
 def _near_name(name: str, known: Iterable[str], cutoff: float = _USUAL_CUTOFF) -> str:
-    from difflib import get_close_matches  # only for errors
-
     return next(iter(get_close_matches(name, list(known), n=1, cutoff=cutoff)), "")
 
 

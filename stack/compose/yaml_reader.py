@@ -35,6 +35,7 @@ from stack.compose.tree import (
 )
 from stack.engine_api.text_files import SAVE_AS_UTF_8
 from stack.errors import ComposeError
+lazy from stack.compose.yaml_errors import syntax_error  # its patterns take time to compile
 
 MAX_EXPANDED_NODES = 60_000
 """Maximum number of nodes in a document with aliases expanded: a guard against alias bombs."""
@@ -74,8 +75,6 @@ def read_yaml(text: str | bytes, file: str, budget: Budget | None = None) -> lis
                 raise
         return _documents(_RepeatedAnchorLoader, text, file, budget)
     except YAMLError as error:
-        from stack.compose.yaml_errors import syntax_error  # its patterns take time to compile
-
         raise syntax_error(error, file, text) from None
 
 

@@ -11,7 +11,7 @@ import os
 import time
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 lazy from shlex import join
 
 import click
@@ -19,11 +19,18 @@ import click
 from stack.console.terminal import YELLOW, one_line, paint, say
 from stack.engine_api.docker_phrases import NO_MANAGER, OF_WORKERS
 from stack.errors import EngineUnreachable, NotFound, StackError, Unavailable, UsageError
-
-if TYPE_CHECKING:
-    from stack.engine.client import EngineClient
-    from stack.engine.endpoint import FollowedContext
-    from stack.engine_api.losses import Consent
+lazy from stack.console.files import read_text  # `stack --help` needs no lazy module
+lazy from stack.console.remembered_manager import FollowingClient
+lazy from stack.engine.client import EngineClient
+lazy from stack.engine.endpoint import (
+    GET_A_CLUSTER,
+    FollowedContext,
+    add_context_note,
+    followed_context,
+    remembered_host,
+)
+lazy from stack.engine.own_cluster import cluster_file, known_managers, later_context, own_cluster
+lazy from stack.engine_api.losses import OF_DATA, Consent
 
 ARGUMENTS = "stack.arguments"
 """The key in click's `meta` for the command line after the program's name."""
@@ -58,8 +65,6 @@ def api_client(ctx: click.Context) -> EngineClient:
 
 def consent_of(ctx: click.Context) -> Consent:
     """Return the losses that the running command accepts."""
-    from stack.engine_api.losses import OF_DATA, Consent  # as in `new_client`
-
     names = frozenset(ctx.meta.get(ACCEPTED_NAMES, ()))
     return Consent(names, OF_DATA if ctx.meta.get(PROTECTS_DATA) is False else frozenset())
 
@@ -87,9 +92,6 @@ def cluster_in_use() -> str:
 
 def why_cluster_is_used() -> str:
     """Name the setting that has chosen the cluster of the running command."""
-    from stack.engine.endpoint import remembered_host  # as in `new_client`
-    from stack.engine.own_cluster import cluster_file
-
     ctx = click.get_current_context()
     if given_host(ctx) is not None:
         return "chosen by -H"
@@ -117,10 +119,6 @@ def pass_client(command: Callable[..., Any]) -> Callable[..., Any]:
 
 def new_client(ctx: click.Context) -> EngineClient:
     """Like `api_client`, but the caller closes the client."""
-    from stack.console.files import read_text  # `stack --help` needs none of these
-    from stack.engine.client import EngineClient
-    from stack.engine.endpoint import remembered_host
-
     file = ctx.find_root().params.get("token_file")
     token = ""
     if file:
@@ -132,8 +130,6 @@ def new_client(ctx: click.Context) -> EngineClient:
     ctx.meta[_IS_PERSONAL] = client.endpoint.is_personal
     follows = ctx.meta[_IS_REMOTE] or remembered_host(host, os.environ, context)
     if follows and not ctx.resilient_parsing:  # a completion has no time for a second manager
-        from stack.console.remembered_manager import FollowingClient
-
         if ctx.meta[_IS_PERSONAL] or not ctx.meta[_IS_REMOTE]:
             _note_ignored_context(ctx, client.endpoint.url)
         client = FollowingClient(client.endpoint)
@@ -143,8 +139,6 @@ def new_client(ctx: click.Context) -> EngineClient:
 
 def _note_ignored_context(ctx: click.Context, url: str) -> None:
     """Name the remembered cluster once, if ``docker context use`` may have meant to leave it."""
-    from stack.engine.own_cluster import later_context  # as in `new_client`
-
     context = later_context(os.environ)
     if not context or ctx.meta.get(_HAS_NOTED_CONTEXT):
         return
@@ -169,8 +163,6 @@ def given_context(ctx: click.Context) -> str:
 
 def context_of(ctx: click.Context) -> FollowedContext | None:
     """The context of Docker's client that decides where a command connects, if any does."""
-    from stack.engine.endpoint import followed_context, remembered_host
-
     if remembered_host(given_host(ctx), os.environ, given_context(ctx)):
         return None
     return followed_context(given_host(ctx), os.environ, given_context(ctx))
@@ -200,13 +192,6 @@ def add_server_notes(error: StackError, ctx: click.Context) -> None:
         error, EngineUnreachable | NotFound | Unavailable
     ):
         return
-    from stack.engine.endpoint import (  # as in `new_client`
-        GET_A_CLUSTER,
-        add_context_note,
-        remembered_host,
-    )
-    from stack.engine.own_cluster import cluster_file
-
     followed = context_of(ctx)
     add_context_note(error, followed)
     is_remembered = remembered_host(given_host(ctx), os.environ, given_context(ctx))
@@ -223,8 +208,6 @@ def add_server_notes(error: StackError, ctx: click.Context) -> None:
 
 def _add_hidden_cluster(error: StackError) -> None:
     """Name the remembered cluster in a note, if the current context has taken its place."""
-    from stack.engine.own_cluster import known_managers, own_cluster  # as in `new_client`
-
     with suppress(UsageError):  # the first error says enough
         saved = known_managers(os.environ, in_any_context=True).last_used
         if saved and not own_cluster(os.environ):

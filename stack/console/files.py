@@ -10,6 +10,7 @@ from typing import IO
 
 from stack.engine_api.text_files import NOT_UTF_8, file_text
 from stack.errors import UsageError
+lazy from stack.compose.source import read_from_disk  # not every command reads files
 
 
 def read_bytes(path: str, *, is_limited: bool = True) -> bytes:
@@ -18,8 +19,6 @@ def read_bytes(path: str, *, is_limited: bool = True) -> bytes:
     Raises:
         UsageError: the file is missing, unreadable, or `is_limited` and too large.
     """
-    from stack.compose.source import read_from_disk  # not every command reads files
-
     content = read_from_disk(path, is_limited=is_limited)
     if content is None:
         raise UsageError(f"{path}: file not found")

@@ -28,6 +28,7 @@ from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.errors import StackError
 from stack.translate.object_names import full_image
 from stack.translate.stack_spec import StackSpec
+lazy from stack.deploy.building.build import pin_images, why_not_built  # few deployments build
 
 
 class ImageOptions(msgspec.Struct, frozen=True):
@@ -138,8 +139,6 @@ class StackPinning:
         """
         choice = self._choice
         if self._supplied:
-            from stack.deploy.building.build import pin_images  # most deployments build nothing
-
             wanted = pin_images(wanted, self._supplied)
         built = image_digests.buildable_images(wanted)
         specs = _services_and_steps(wanted)
@@ -262,8 +261,6 @@ class StackPinning:
     def _announce(self, unbuilt: Mapping[str, image_digests.Unbuilt]) -> None:
         """Say which images a deployment would build, or why it could not."""
         for image, one in unbuilt.items():
-            from stack.deploy.building.build import why_not_built  # most projects lack no image
-
             if one.kind == "local":
                 continue
             if obstacle := why_not_built(self._client, image, building_engine):

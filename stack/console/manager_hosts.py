@@ -4,6 +4,7 @@ import ipaddress
 
 from stack.engine.payloads import Node
 from stack.hosts.destination import address_of, remembered_destination
+lazy from stack.engine.ssh import real_host  # slow to import
 
 
 def hosts_of(managers: list[Node]) -> list[str]:
@@ -14,8 +15,6 @@ def hosts_of(managers: list[Node]) -> list[str]:
     Raises:
         UsageError: the label with a login is invalid.
     """
-    from stack.engine.ssh import real_host  # slow to import
-
     destinations = [remembered_destination(manager) for manager in managers]
     ssh_hosts = [real_host(destination.endpoint) for destination in destinations if destination]
     return _with_addresses(ssh_hosts, managers)

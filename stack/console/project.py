@@ -4,7 +4,6 @@
 """
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
 import click
 import msgspec
@@ -18,9 +17,10 @@ from stack.console.preview_options import PreviewChoice
 from stack.console.project_choice import chosen_source
 from stack.deploy.secrets.hidden_values import hide_values
 from stack.errors import ComposeError
-
-if TYPE_CHECKING:  # imported when used: not every command with these options loads a project
-    from stack.compose.loader import Loaded
+lazy from stack.compose.loader import Loaded, load  # some commands here load no project
+lazy from stack.compose.resolve import Options, resolve
+lazy from stack.console.preview import load_preview
+lazy from stack.deploy.secrets.known_secrets import project_secrets, variable_secrets
 
 _SET_VARIABLES = (
     "Nothing was deployed. Set each variable (on GitHub, under 'env:' in the workflow),"
@@ -95,18 +95,12 @@ def load_project(project: ProjectOptions, stack: str, *, builds: bool = False) -
     Raises:
         ComposeError: the project is invalid, or has warnings and --strict is set.
     """
-    from stack.compose.loader import load
-    from stack.compose.resolve import Options, resolve
-    from stack.deploy.secrets.known_secrets import project_secrets, variable_secrets
-
     source = project.source()
     hide_values(variable_secrets(source.environment))  # an error in the files may quote one
     resolved = resolve(source, Options(stack, project.profiles, services=project.services))
     if project.preview is None:
         loaded = load(source, stack, builds=builds, resolved=resolved)
     else:
-        from stack.console.preview import load_preview
-
         loaded = load_preview(source, resolved, project.preview, builds=builds)
     hide_values(project_secrets(loaded))
     unset = [one for one in loaded.notices if one.unset_variable]

@@ -3,15 +3,15 @@
 import functools
 import os
 from collections.abc import Callable, Collection
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy import shlex  # only errors need it
 
 import click
 
 from stack.console.option_groups import Function
 from stack.errors import ComposeError, NoComposeFile, UsageError
-
-if TYPE_CHECKING:
-    from stack.compose.source import Source
+lazy from stack.compose.resolve import Options, project_name, resolve  # slow to import
+lazy from stack.compose.source import Source, read_source  # slow to import
 
 _SOURCES = "stack.sources"
 """The key in click's `meta` for the files that were read. Standard input can be read only once."""
@@ -27,8 +27,6 @@ def root_option(name: str) -> Any:
 
 def command_here(*words: str) -> str:
     """Return a command for advice, with the options that have chosen the current project."""
-    import shlex  # only errors need it
-
     chosen = []
     if name := root_option("project_name"):
         chosen += ["-p", name]
@@ -54,8 +52,6 @@ def chosen_source(
 
 
 def _read_source(files: tuple[str, ...], env_files: tuple[str, ...], directory: str) -> Source:
-    from stack.compose.source import read_source  # slow to import
-
     shell = dict(os.environ)
     if name := root_option("project_name"):
         shell["COMPOSE_PROJECT_NAME"] = name
@@ -74,8 +70,6 @@ def project_here() -> str:
     """
     if name := root_option("project_name"):
         return str(name)
-    from stack.compose.resolve import project_name  # slow to import
-
     try:
         return project_name(chosen_source())
     except NoComposeFile:
@@ -103,8 +97,6 @@ def declared_services(read_source: Callable[[], Source] = chosen_source) -> Coll
     Raises:
         UsageError: there are no compose files, or they are invalid.
     """
-    from stack.compose.resolve import Options, resolve  # slow to import
-
     options = Options(interpolates=False)  # a variable that is missing hides no service
     return resolve(read_source(), options).whole.entries_at("services").keys()
 

@@ -12,7 +12,7 @@ import os
 from collections.abc import Iterable
 from contextlib import suppress
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from stack.console.manager_hosts import recorded_hosts
 from stack.console.terminal import one_line, say
@@ -29,9 +29,8 @@ from stack.engine.own_cluster import (
 from stack.engine.payloads import Node
 from stack.errors import EngineError, EngineUnreachable, StackError, Unavailable, UsageError
 from stack.hosts.destination import SSH_LABEL, address_of, parse_destination
-
-if TYPE_CHECKING:
-    from stack.engine_api.error_codes import ErrorCode
+lazy from stack.engine.ssh import accept_new_host_key  # slow to import
+lazy from stack.engine_api.error_codes import ErrorCode
 
 _CONNECT_TIMEOUT_S = 8
 """How long a manager gets to accept the connection if there are others to try."""
@@ -173,8 +172,6 @@ def trust_new_hosts(urls: Iterable[str]) -> None:
 
     A command could not ask about a key later, when it moves to another manager in a script.
     """
-    from stack.engine.ssh import accept_new_host_key  # slow to import
-
     for url in urls:
         endpoint = find_address(url, os.environ)._replace(connect_timeout_s=_CONNECT_TIMEOUT_S)
         if added := accept_new_host_key(endpoint):

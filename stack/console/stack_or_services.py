@@ -7,7 +7,6 @@ has named the stack already, so the service wins. `stack.console.project_choice`
 
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 import click
 
@@ -22,10 +21,9 @@ from stack.console.project_choice import (
 )
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.errors import EngineError, StackError, UsageError
-
-if TYPE_CHECKING:
-    from stack.console.project import ProjectOptions
-    from stack.engine.client import EngineClient
+lazy from stack.compose.resolve import project_name  # slow to import
+lazy from stack.console.project import ProjectOptions
+lazy from stack.engine.client import EngineClient
 
 names_argument = click.argument("names", nargs=-1, metavar="[STACK | SERVICE...]")
 
@@ -110,8 +108,6 @@ def check_new_stack(
     """
     if project.files or not named_services([name], connect, project):
         return
-    from stack.compose.resolve import project_name  # slow to import
-
     stack = project_name(project.source())
     try:
         client = connect()
@@ -160,8 +156,6 @@ def _services_in_files(
     names: Sequence[str], connect: Callable[[], EngineClient], project: ProjectOptions
 ) -> list[str]:
     """Return the names that mean services of the compose files."""
-    from stack.compose.resolve import project_name  # slow to import
-
     source = project.source()
     try:
         declared = declared_services(lambda: source)

@@ -78,6 +78,8 @@ from stack.errors import (
 )
 from stack.translate.object_names import stack_label
 from stack.translate.stack_spec import StackSpec
+lazy from stack.deploy.data.first_fills import check_fills, send_fill  # few deployments need it
+lazy from stack.deploy.data.preview_data import copy_data  # few deployments need it
 
 _PRUNE_TIMEOUT_S = 60.0
 """How long a detached deployment waits for the tasks of pruned services to end."""
@@ -225,8 +227,6 @@ class Deployment:
 
     def _copy_data(self, lease: StackLease, found: Comparison) -> Comparison:
         """Fill a new preview's volumes, and compare again, as they need no first fill now."""
-        from stack.deploy.data.preview_data import copy_data  # few deployments need it
-
         if not found.observed.services:
             self._check_accepted(found)  # a deployment that is refused must not copy data
         source = self._options.data_from
@@ -401,8 +401,6 @@ class Deployment:
 
         All checks come first, so that a deployment that is refused creates none.
         """
-        from stack.deploy.data.first_fills import check_fills, send_fill  # few deployments need it
-
         client = self._client
         wanted = self._described
         steps = [*found.steps, *found.removals]

@@ -13,6 +13,8 @@ from stack.engine_api.losses import Loss
 from stack.engine_api.well_known import IMAGE_LABEL
 from stack.translate.object_names import full_image
 from stack.translate.stack_spec import StackSpec
+lazy from stack.deploy.inputs.lost_variables import lost_variables  # not for unchanged stacks
+lazy from stack.deploy.inputs.replaced_env_file import replaced_env_file  # few commands need it
 
 
 def project_losses(
@@ -50,13 +52,9 @@ def _lost_values(
     running = [step for step in services if step.current]
     rebuilt = {step.name for step in running if built and _image_of(step) in built}
     if rebuilt or any(step.action == "update" for step in services):
-        from stack.deploy.inputs.lost_variables import lost_variables  # not for unchanged stacks
-
         yield from lost_variables(client, loaded.reading, services, rebuilt)
     source = loaded.reading.source
     if source.has_chosen_env_files and not source.is_run_by_compose:
-        from stack.deploy.inputs.replaced_env_file import replaced_env_file  # few commands need it
-
         yield from replaced_env_file(loaded.reading, services)
 
 

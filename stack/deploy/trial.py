@@ -21,6 +21,7 @@ from stack.engine_api.project_files import shown_path
 from stack.engine_api.rollout_rules import RolloutFailure
 from stack.errors import EngineError, StackError, Unaccepted
 from stack.translate.stack_spec import StackSpec
+lazy from stack.deploy.data.first_fills import check_fills  # few projects need it
 
 _NOT_ASKED = (
     "the managers have not tried the deployment, as that needs permission to "
@@ -76,8 +77,6 @@ def try_stack(
         verdict = _beside_compose(verdict, running_projects(client, wanted))
     verdict.check()
     if observed.unfilled:
-        from stack.deploy.data.first_fills import check_fills  # few projects need it
-
         check_fills(client, wanted, observed.unfilled, steps, prune=prune)
     return steps, verdict
 

@@ -11,7 +11,7 @@ import json
 import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from urllib.parse import quote
 lazy import base64
 
@@ -22,9 +22,7 @@ from stack.engine_api import well_known
 from stack.engine_api.docker_phrases import PAGE_NOT_FOUND
 from stack.errors import EngineError, NotFound, NotStackd, OutOfSequence, StackError
 lazy from stack.engine.containers import Containers
-
-if TYPE_CHECKING:
-    from stack.engine.log_lines import LogLine
+lazy from stack.engine.log_lines import LogLine, log_lines  # few commands need its msgspec
 
 Filters = Mapping[str, str | Sequence[str]]
 """Maps filter names to a value, or to several of which one must match."""
@@ -132,8 +130,6 @@ class EngineClient(Connection):
             timestamps: whether ``timestamps`` is among the parameters.
             timeout_s: timeout for the next bytes; None for no limit.
         """
-        from stack.engine.log_lines import log_lines  # imports msgspec, which few commands need
-
         chunks = self.stream(f"/{place}/logs", query, timeout_s=timeout_s)
         return log_lines(chunks, framed=framed, timestamps=timestamps)
 

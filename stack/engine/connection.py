@@ -20,7 +20,7 @@ from functools import partial
 from http import HTTPStatus
 from socket import socket
 from threading import RLock
-from typing import TYPE_CHECKING, Any, Self
+from typing import Any, Self
 from urllib.parse import quote, urlencode
 lazy import copy
 
@@ -48,10 +48,8 @@ from stack.errors import (
     Unavailable,
     reason_of,
 )
-
-if TYPE_CHECKING:
-    from stack.engine.raw_stream import RawStream
-    from stack.engine_api.error_codes import ErrorCode
+lazy from stack.engine.raw_stream import RawStream, open_stream  # few commands need it
+lazy from stack.engine_api.error_codes import ErrorCode
 
 NEWEST_API = (1, 50)
 
@@ -290,8 +288,6 @@ class Connection:
         `chunks` is a tar archive in place of the body, which is sent as it comes, and `upgrade` the
         protocol that follows the response, such as "tcp". The rest is as for `request`.
         """
-        from stack.engine.raw_stream import open_stream  # few commands need it
-
         headers, payload = self._encoded(method, body)
         if upgrade:
             headers.update({"Connection": "Upgrade", "Upgrade": upgrade})

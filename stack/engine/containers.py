@@ -4,16 +4,14 @@ import base64
 import json
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 from urllib.parse import quote
 
 from stack.engine.connection import Connection
 from stack.engine.http_connection import HttpError
 from stack.engine.payloads import Json
 from stack.errors import EngineError, EngineUnreachable, StackError
-
-if TYPE_CHECKING:
-    from stack.engine.raw_stream import RawStream
+lazy from stack.engine.raw_stream import RawStream
 
 _STAT_HEADER: Final = "x-docker-container-path-stat"
 _MODE_DIRECTORY: Final = 1 << 31  # of Go's file modes

@@ -8,6 +8,8 @@ import os
 import socket
 import threading
 from contextlib import suppress
+lazy import shutil
+lazy import subprocess
 
 STACKD_SOCKET = "/run/stackyard/stackd.sock"
 _CHUNK_BYTES = 64 * 1024
@@ -30,9 +32,6 @@ def dial_at_once() -> None:
 
 def become_root() -> None:
     """Run the command again through sudo, if that allows it without a password."""
-    import shutil
-    import subprocess
-
     sudo = shutil.which("sudo")
     command = [shutil.which("stack") or "stack", "system", "dial-stdio"]
     if sudo is None or os.geteuid() == 0:

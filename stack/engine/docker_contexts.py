@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
+lazy import hashlib  # loads OpenSSL, and few users have contexts
 
 from stack.errors import UsageError, reason_of
 from stack.user_files import is_present, read_if_present, read_required
@@ -59,8 +60,6 @@ def read_context(name: str, environment: Mapping[str, str]) -> StoredEndpoint:
     Raises:
         UsageError: it does not exist, or is invalid.
     """
-    import hashlib  # loads OpenSSL, and few users have contexts
-
     directory = f"{config_directory(environment)}/contexts"
     identity = hashlib.sha256(name.encode(errors="surrogateescape")).hexdigest()
     path = f"{directory}/meta/{identity}/meta.json"

@@ -18,6 +18,7 @@ from stack.engine_api.well_known import TOKEN_PORT
 from stack.errors import UsageError
 from stack.user_files import is_present
 from stack.version import VERSION
+lazy from stack.engine.personal_token import read_token  # few users need it
 
 _HOST_PORT: Final = 2375
 _HOST_TLS_PORT: Final = 2376
@@ -141,8 +142,6 @@ def _personal_endpoint(known: KnownManagers, environment: Mapping[str, str]) -> 
     Raises:
         UsageError: the stored token is invalid.
     """
-    from stack.engine.personal_token import read_token  # few users need it
-
     text = read_token(environment) if known.token == IN_HELPER else known.token
     token, fingerprint, named = _parse_token(text)
     if not fingerprint:

@@ -10,6 +10,7 @@ import base64
 import functools
 import json
 from collections.abc import Callable, Mapping
+lazy import subprocess  # slow to import, and few users have a credential helper
 
 import msgspec
 
@@ -159,8 +160,6 @@ class RegistryLogins:
 
     def _ask_helper(self, program: str, action: str, text: str) -> str | None:
         """Return what a credential helper prints, None if it does not have the login."""
-        import subprocess  # slow to import, and few users have a credential helper
-
         try:
             done = subprocess.run(
                 [program, action],

@@ -7,6 +7,8 @@ import os
 import ssl
 from pathlib import Path
 
+lazy import certifi
+
 
 def client_context(roots: Path | None = None) -> ssl.SSLContext:
     """Return a context that trusts the certificates in the file `roots`, or else the host's.
@@ -19,8 +21,6 @@ def client_context(roots: Path | None = None) -> ssl.SSLContext:
     context = ssl.create_default_context(cafile=roots)
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     if roots is None and not _has_roots(context):
-        import certifi
-
         context.load_verify_locations(certifi.where())
     return context
 

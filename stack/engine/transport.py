@@ -3,15 +3,15 @@
 import socket
 from contextlib import ExitStack
 from pathlib import Path
-from typing import TYPE_CHECKING
+lazy import ssl  # slow to import, and most connections have no TLS
+lazy from hashlib import sha256  # most connections have no TLS
 
 from stack.engine.daemon_start import wait_for_daemon
 from stack.engine.endpoint import Endpoint
 from stack.errors import UsageError
 from stack.user_files import is_present, readable_copy
-
-if TYPE_CHECKING:  # slow to import, and most connections have no TLS
-    import ssl
+lazy from stack.engine.ssh import SshSocket  # imports `subprocess`
+lazy from stack.engine.tls_context import client_context
 
 TIMEOUT_S = 60.0
 
@@ -33,8 +33,6 @@ def open_socket(endpoint: Endpoint) -> socket.socket:
                 raise
         return _unix_socket(endpoint.address)
     if endpoint.scheme == "ssh":
-        from stack.engine.ssh import SshSocket  # imports `subprocess`
-
         opened: socket.socket = SshSocket(endpoint)
         opened.settimeout(TIMEOUT_S)
         return opened
@@ -51,8 +49,6 @@ def open_socket(endpoint: Endpoint) -> socket.socket:
 
 def check_fingerprint(endpoint: Endpoint, certificate: bytes | None, opened: socket.socket) -> None:
     """Close the socket and raise an `OSError` if a remote token names another certificate."""
-    from hashlib import sha256  # most connections have no TLS
-
     if endpoint.fingerprint not in ("", sha256(certificate or b"").hexdigest()):
         opened.close()
         raise OSError("its key does not have the token's fingerprint, so the token was not sent")
@@ -75,10 +71,6 @@ def tls_context(endpoint: Endpoint) -> ssl.SSLContext:
     Raises:
         UsageError: its files are invalid.
     """
-    import ssl
-
-    from stack.engine.tls_context import client_context
-
     directory = Path(endpoint.certificates or "/nonexistent")  # "" must not be the current one
     authority = directory / "ca.pem"
     certificate = directory / "cert.pem"

@@ -7,6 +7,7 @@ and the path. So the next task of the slot finds the data again.
 import re
 from collections.abc import Mapping
 from typing import Final
+lazy import hashlib  # loads OpenSSL, and most commands only read such names
 
 from stack.engine_api.well_known import NAMESPACE_LABEL
 
@@ -48,8 +49,6 @@ def is_deployed(service_labels: Mapping[str, str] | None) -> bool:
 
 def anonymous_name(service: str, slot: int | str, target: str) -> str:
     """Return a name such as ``shop_db.1-data-db-3fa2c1``; a global service has the slot 0."""
-    import hashlib  # loads OpenSSL, and most commands only read such names
-
     readable = "-".join(re.findall(r"[A-Za-z0-9]+", target))[-_READABLE_LETTERS:]
     digest = hashlib.sha256(target.encode(errors="replace")).hexdigest()[:_DIGITS]
     return f"{service}.{slot}-{readable}-{digest}"

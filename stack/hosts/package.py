@@ -23,6 +23,7 @@ from stack.hosts.building.own_code import ROOT, OwnCode, running_code
 from stack.hosts.building.target import ARCHITECTURES
 from stack.hosts.host import Host, HostError
 from stack.version import package_version
+lazy from stack.hosts.building.assembly import archive_for_hosts  # most commands build nothing
 
 _COPY_TIMEOUT_S: Final = 3600
 """Copying a package to several hosts at once takes long over a slow uplink."""
@@ -168,8 +169,6 @@ class Packages:
             return self._packages[-1]
 
     def _build(self, architecture: str) -> Package:
-        from stack.hosts.building.assembly import archive_for_hosts  # most commands build nothing
-
         archive = Path(self._scratch.name, f"{architecture}.tar.gz")
         code = self._code
         archive.write_bytes(archive_for_hosts(code, code.lock, architecture, users_cache()))

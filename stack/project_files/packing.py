@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Final
 
 import msgspec
+lazy from cryptography.hazmat.primitives.ciphers.aead import AESGCM  # slow to import
 
 from stack.engine_api.content_digest import content_digest
 from stack.engine_api.packs import (
@@ -173,8 +174,6 @@ def _sealed(stack: str, content: bytes) -> tuple[Pack, bytes]:
 
 
 def _encrypted(key: bytes, content: bytes) -> bytes:
-    from cryptography.hazmat.primitives.ciphers.aead import AESGCM  # slow to import
-
     return AESGCM(key).encrypt(NONCE, content, None)
 
 

@@ -17,6 +17,12 @@ from stack.engine_api.extensions import label_json
 from stack.engine_api.well_known import EXTENSION_LABEL
 from stack.translate.json_members import member_at, plain
 
+# Few projects have braces, and `stack` starts faster without these modules.
+lazy from stack.engine_api.go_template.builtin_functions import ANY, BUILTINS
+lazy from stack.engine_api.go_template.lexer import tokens, unquoted
+lazy from stack.engine_api.go_template.parser import parse
+lazy from stack.engine_api.go_template.values import TemplateError
+
 _OPEN: Final = "{{"
 _ESCAPED: Final = "{{`{{`}}"
 """Differs from the ``{{"{{"}}`` that users write, so that `as_written` leaves theirs alone."""
@@ -92,12 +98,6 @@ def _is_computed(value: str) -> bool:
 
     The templates of other programs call the same functions, but with members of their own.
     """
-    # Few projects have braces, and `stack` starts faster without these modules.
-    from stack.engine_api.go_template.builtin_functions import ANY, BUILTINS
-    from stack.engine_api.go_template.lexer import tokens, unquoted
-    from stack.engine_api.go_template.parser import parse
-    from stack.engine_api.go_template.values import TemplateError
-
     functions = dict(BUILTINS)
     functions["join"] = (str, 1, ANY)  # which Swarm adds; it is not called here
     try:

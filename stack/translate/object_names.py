@@ -1,12 +1,9 @@
 """Makes the names and labels of a stack's objects, and names of images, as Docker's client does."""
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
 
 from stack.engine_api.well_known import NAMESPACE_LABEL, PREDEFINED_NETWORKS
-
-if TYPE_CHECKING:  # slow to import, and listings need only names
-    from stack.compose.types import DeclaredObject
+lazy from stack.compose.types import DeclaredObject  # slow to import; listings need only names
 
 
 def scoped(stack: str, key: str) -> str:

@@ -23,6 +23,7 @@ from stack.engine.payloads import Json
 from stack.engine.personal_token import erase_token, helper_program, store_token
 from stack.engine_api.well_known import PAGE_HEADER, PERSON, PERSONAL
 from stack.errors import StackError, UsageError
+lazy from stack.cli.access.remote_token import hand_out  # slow to import
 
 _COLUMNS = table_columns("Name", "Access", "Added", "Expires")
 
@@ -69,8 +70,6 @@ def add(
     Without --read-only the person is an administrator, which amounts to root on every node. The
     managers then listen on TCP port 2372, which is opened in their firewalls.
     """
-    from stack.cli.access.remote_token import hand_out  # slow to import
-
     request: Json = {
         "Name": name,
         "Allow": [PERSONAL],

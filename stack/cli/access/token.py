@@ -1,7 +1,6 @@
 """``stack token``: manages deploy tokens, which may deploy certain stacks or only read."""
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 import click
@@ -20,9 +19,9 @@ from stack.engine_api.durations import option_s
 from stack.engine_api.previews import LONGEST_LIFETIME_S, PREVIEWS_ONLY, lifetime_text
 from stack.errors import UsageError
 from stack.help_layout import SectionedCommand
-
-if TYPE_CHECKING:
-    from stack.translate.stack_spec import StackSpec
+lazy from stack.cli.access.remote_token import hand_out  # slow to import
+lazy from stack.cli.access.token_project import lines_that_need, planned_stack  # slow to import
+lazy from stack.translate.stack_spec import StackSpec
 
 _COLUMNS = table_columns(
     "Name", "Stacks", "Allow", "Networks", "Created", "Expires", "Remote", "IssuedBy=ISSUED BY"
@@ -314,8 +313,6 @@ def rm(client: EngineClient, names: tuple[str, ...]) -> None:
 
 def _planned(client: EngineClient, project: ProjectOptions, pattern: str) -> StackSpec:
     """Return the stack that a token with this pattern would deploy from a project."""
-    from stack.cli.access.token_project import planned_stack  # slow to import
-
     matching_name = pattern.replace("*", "x")  # any name that the pattern allows will do
     return planned_stack(client, project, matching_name)
 
@@ -335,8 +332,6 @@ def _warn_of_risks(permissions: Iterable[str], response: Json, wanted: StackSpec
             continue
         print_warnings([f"--allow {word} {_RISKS[word]}"])
         if wanted is not None:
-            from stack.cli.access.token_project import lines_that_need  # slow to import
-
             for line in lines_that_need(word, response, wanted):
                 say(f"  needed by {line}", err=True)
 
@@ -404,8 +399,6 @@ def validity(listed: Json) -> str:
 
 def _print_token(client: EngineClient, made: Json) -> None:
     if made.get("Fingerprint"):
-        from stack.cli.access.remote_token import hand_out  # slow to import
-
         hand_out(client, made)
     else:
         say(made["Token"])

@@ -42,6 +42,11 @@ from stack.engine_api.rollout_rules import LONGEST_ROLLOUT_S
 from stack.errors import StackError, UsageError
 from stack.help_layout import SectionedCommand
 from stack.translate.stack_spec import StackSpec
+lazy from stack.cli.builds.build import built_stack, supply_images  # few deployments build
+lazy from stack.cli.deployments.diff import show_differences  # other deployments do not need it
+lazy from stack.cli.projects.project_paths import create_paths
+lazy from stack.deploy.data.preview_data import try_copy  # few deployments need it
+lazy from stack.features.registry.store import store_images  # slow to import
 
 _EXIT_CODES = """\b
 Exit codes:
@@ -225,8 +230,6 @@ def deploy(  # noqa: PLR0913, PLR0915 (one for each group of options)
         before_build = functools.partial(_before_build, preflight, kept, data_from)
         judge = None  # set if the managers' rules are applied only once something changes
         if builds or build_only:
-            from stack.cli.builds.build import built_stack  # other deployments do not need it
-
             client = connect()
             loaded = load_project(project, stack, builds=True)
             wanted = built_stack(
@@ -260,13 +263,9 @@ def deploy(  # noqa: PLR0913, PLR0915 (one for each group of options)
             preflight.before_changes(client, wanted, steps)
             check_recreated(client, wanted, steps, renew=renew)
             if wanted.created_paths:
-                from stack.cli.projects.project_paths import create_paths
-
                 create_paths(wanted)
 
         def supply(lacking: Mapping[str, Unbuilt]) -> Mapping[str, Distribution]:
-            from stack.cli.builds.build import supply_images  # most deployments lack none
-
             if judge is not None:
                 judge()
             check = functools.partial(before_build, client, wanted)
@@ -287,8 +286,6 @@ def deploy(  # noqa: PLR0913, PLR0915 (one for each group of options)
             data_from=data_from,
         )
         if stores:
-            from stack.features.registry.store import store_images  # slow to import
-
             choices = replace(choices, store=functools.partial(store_images, client))
         wanted = _begin_preview(kept, client, wanted, data_from)
         Deployment(client, wanted, preflight.show, choices, output.poller()).run()
@@ -325,8 +322,6 @@ def _begin_preview(
     if find_preview(client, wanted.name) is None:
         try_stack(client, wanted)
         if data_from:
-            from stack.deploy.data.preview_data import try_copy  # few deployments need it
-
             try_copy(client, wanted, data_from)
     kept.keep(client, wanted.name, wanted.preview_lifetime_s)
     return replace(wanted, has_preview_begun=True)
@@ -342,8 +337,6 @@ def _show_expiry(
 
 def _try_data_from(client: EngineClient, wanted: StackSpec, source: str) -> None:
     if source:
-        from stack.deploy.data.preview_data import try_copy  # few deployments need it
-
         for sentence in try_copy(client, wanted, source):
             say(f"note: {one_line(sentence)}", err=True)
 
@@ -357,8 +350,6 @@ def _show_dry_run(
     *,
     prune: bool,
 ) -> int:
-    from stack.cli.deployments.diff import show_differences  # other deployments do not need it
-
     if renewal is not None:
         renewal.announce()
     form = "json" if isinstance(output, JsonLines) else "text"

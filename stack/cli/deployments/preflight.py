@@ -17,6 +17,8 @@ from stack.deploy.trial import Verdict, try_stack, try_steps
 from stack.engine.client import EngineClient
 from stack.errors import EngineError, StackError, Unschedulable
 from stack.translate.stack_spec import StackSpec
+lazy from stack.check.deploy_warnings import deploy_warnings, selinux_warnings
+lazy from stack.check.rules import check_ignored  # an unchanged stack needs no rules
 
 
 class Preflight(msgspec.Struct):
@@ -32,8 +34,6 @@ class Preflight(msgspec.Struct):
 
     def __post_init__(self) -> None:
         if self.ignored:
-            from stack.check.rules import check_ignored  # an unchanged stack needs no rules
-
             check_ignored(self.ignored, "deploy")
 
     def show(self, event: AnyEvent) -> None:
@@ -74,9 +74,6 @@ class Preflight(msgspec.Struct):
                 "--protect-data: the managers cannot check this deployment's data, as that needs"
                 " permission to deploy: leave out --protect-data"
             )
-        # An unchanged stack needs no rules.
-        from stack.check.deploy_warnings import deploy_warnings, selinux_warnings
-
         changed = {step.name for step in steps if _is_changed_service(step)}
         rule_warnings = deploy_warnings(wanted, changed, self.ignored, lambda: len(client.nodes()))
         label_warnings = selinux_warnings(wanted, changed, lambda: _has_selinux(client))

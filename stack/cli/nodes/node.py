@@ -30,6 +30,12 @@ from stack.engine.payloads import Json, Node, node_name
 from stack.engine_api.docker_phrases import AMBIGUOUS
 from stack.engine_api.well_known import DRAIN_STOPS_LABEL
 from stack.errors import EngineError, StackError, UsageError
+lazy from stack.cli.nodes.node_hosts import open_fleet  # slow to import
+lazy from stack.console.stopped_services import StoppedServices  # a listing does not need it
+lazy from stack.features.volumes.transfers import move_volume  # slow to import
+lazy from stack.hosts.destination import SSH_LABEL, address_of  # only this command needs it
+lazy from stack.hosts.token_port import has_remote_tokens, open_firewalls
+lazy from stack.hosts.volume_moves import Departures
 
 _REBALANCE_TIMEOUT_S: Final = 600.0
 """Longer than for other commands, because a rebalance moves one task after the other."""
@@ -220,9 +226,6 @@ def promote(client: EngineClient, names: tuple[str, ...]) -> None:
 
     If there are remote or personal tokens, their port is opened in the nodes' firewalls over SSH.
     """
-    from stack.cli.nodes.node_hosts import open_fleet  # slow to import
-    from stack.hosts.token_port import has_remote_tokens, open_firewalls
-
     nodes = [_find(client, name) for name in names]
     has_tokens = has_remote_tokens(client)
     for name in names:
@@ -286,8 +289,6 @@ def drain(
     """
     found = [_find(client, name) for name in names]
     report = partial(say, err=True)  # scripts read the names of the nodes from standard output
-    from stack.console.stopped_services import StoppedServices  # a listing does not need it
-
     stopped = StoppedServices(client)
     tasks = client.tasks({"node": [one["ID"] for one in found]})
     leaving = {task["ServiceID"] for task in tasks if not has_ended(task)}
@@ -342,9 +343,6 @@ def _paused(client: EngineClient, nodes: list[Node]) -> Iterator[None]:
 
 
 def _move_volumes_away(client: EngineClient, nodes: list[Node], *, no_mirror: bool) -> None:
-    from stack.features.volumes.transfers import move_volume  # slow to import
-    from stack.hosts.volume_moves import Departures
-
     for one in nodes:
         move = partial(move_volume, client, source=one["ID"], no_mirror=no_mirror)
         departures = Departures(client, one["ID"], move)
@@ -397,8 +395,6 @@ def remove(client: EngineClient, names: tuple[str, ...], *, force: bool) -> None
 
 def _open_ports_warning(client: EngineClient, removed: Node) -> str:
     """Say how to close the firewalls that 'stack node add' has opened to a node, if it has."""
-    from stack.hosts.destination import SSH_LABEL, address_of  # only this command needs it
-
     if SSH_LABEL not in (removed["Spec"].get("Labels") or {}):
         return ""
     address = address_of(removed)

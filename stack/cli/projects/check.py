@@ -21,6 +21,8 @@ from stack.errors import StackError, UsageError
 from stack.help_layout import SectionedCommand
 from stack.project_files.layout import Note
 from stack.version import package_version
+lazy from stack.cli.projects.project_paths import laid_out  # other projects do not need it
+lazy from stack.console.preview import preview_obstacles  # other checks do not need it
 
 
 @click.command(
@@ -74,8 +76,6 @@ def check(  # noqa: PLR0913 (one for each option)
 
     def decide_paths(loaded: Loaded) -> tuple[Loaded, list[Note]]:
         if loaded.compose.mounts_own_paths and not offline:
-            from stack.cli.projects.project_paths import laid_out  # other projects do not need it
-
             with suppress(StackError):
                 client = api_client(ctx)
                 if client.hides_values(loaded.compose.name):
@@ -102,8 +102,6 @@ def check(  # noqa: PLR0913 (one for each option)
 
 
 def _of_preview(source: Source, profiles: tuple[str, ...], choice: PreviewChoice) -> list[Finding]:
-    from stack.console.preview import preview_obstacles  # other checks do not need it
-
     try:
         found = preview_obstacles(source, profiles, choice)
     except UsageError as error:

@@ -6,7 +6,7 @@ docker-compose does, and `stack.translate` makes the API objects that --objects 
 
 import json
 import sys
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 import msgspec
@@ -24,9 +24,10 @@ from stack.console.project import ProjectOptions, load_project, project_options,
 from stack.console.stack_or_services import named_services, names_argument, only_stack
 from stack.errors import ComposeError, UsageError
 from stack.help_layout import SectionedCommand
-
-if TYPE_CHECKING:
-    from stack.translate.stack_spec import StackSpec
+lazy from stack.check.editor_schema import editor_schema_text
+lazy from stack.check.project_paths import first_deployed  # other projects do not need it
+lazy from stack.check.refusals import refusals, translated
+lazy from stack.translate.stack_spec import StackSpec
 
 _LISTS = ("services", "volumes", "networks", "images", "profiles", "models")
 
@@ -112,8 +113,6 @@ def config(
     if services and options.lists == "objects":
         raise UsageError(f"--objects prints the whole stack: leave out the service {services[0]}")
     if options.lists == "schema":
-        from stack.check.editor_schema import editor_schema_text
-
         text = editor_schema_text()
     elif options.lists == "objects":
         text = _objects(options)
@@ -190,8 +189,6 @@ def _report_as_deployed(
 
     A project that cannot be deployed can still be printed, so its error becomes a warning.
     """
-    from stack.check.refusals import refusals
-
     project = options.project
     try:
         loaded = load(
@@ -212,12 +209,8 @@ def _report_as_deployed(
 
 def _first_deployed(loaded: Loaded) -> tuple[StackSpec, list[Notice]]:
     """Translate a project as for a new stack; also return the warnings about its mounted paths."""
-    from stack.check.refusals import translated
-
     if not loaded.compose.mounts_own_paths:
         return translated(loaded), []
-    from stack.check.project_paths import first_deployed  # other projects do not need it
-
     loaded, notes = first_deployed(loaded)
     if errors := [str(one) for one in notes if one.level == "error"]:
         raise ComposeError("\n".join(errors))
@@ -255,8 +248,6 @@ def _hashes(shown: Any, names: str) -> str:
 
 def _objects(options: _Options) -> str:
     """Return the API objects of a first deployment as text, and print the warnings."""
-    from stack.check.refusals import refusals
-
     loaded = load_project(options.project, options.stack, builds=options.builds)
     spec, path_warnings = _first_deployed(loaded)
     report(path_warnings, strict=options.project.strict)

@@ -25,6 +25,8 @@ from stack.engine.client import EngineClient
 from stack.errors import ComposeError, StackError
 from stack.translate.object_names import scoped, stack_label
 from stack.translate.stack_spec import PathTable, StackSpec
+lazy from stack.cli.projects.project_paths import check_linked_files, stack_with_paths
+lazy from stack.cli.projects.twins import check_no_twin  # only new stacks need it
 
 
 def deployable(loaded: Loaded, connect: Callable[[], EngineClient], *, strict: bool) -> StackSpec:
@@ -56,8 +58,6 @@ def stack_with_secrets(
 
     def check_new() -> None:
         if reading is not None and reading.resolved.is_named_after_directory:
-            from stack.cli.projects.twins import check_no_twin  # only new stacks need it
-
             check_no_twin(connect(), reading)
 
     members = asdict(stack_of(loaded, connect, strict=strict))
@@ -76,18 +76,10 @@ def stack_of(loaded: Loaded, connect: Callable[[], EngineClient], *, strict: boo
     """
     check_kind(loaded.compose, connect)
     if any(os.path.realpath(file.path) != file.path for file in loaded.named_files):
-        from stack.cli.projects.project_paths import (
-            check_linked_files,  # other projects do not need it
-        )
-
         check_linked_files(loaded, connect())
     if not loaded.compose.mounts_own_paths and loaded.choices == PathChoices():
         whole = translated(loaded)
     else:
-        from stack.cli.projects.project_paths import (
-            stack_with_paths,  # other projects do not need it
-        )
-
         whole = stack_with_paths(loaded, connect(), strict=strict)
     if loaded.compose.is_preview:
         whole = with_memory_limits(connect(), whole, show_progress)

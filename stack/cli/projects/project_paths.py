@@ -42,6 +42,8 @@ from stack.project_files.records import new_records
 from stack.project_files.uses import uses_in
 from stack.translate.object_names import scoped, stack_label
 from stack.translate.stack_spec import PathTable, StackSpec, TakeOver
+lazy from stack.check.kept_storage import suits
+lazy from stack.features.registry.packs import has_packs, send_packs  # few deployments need it
 
 _FORBIDDEN = 403
 _NODE_AWAY = 503
@@ -152,8 +154,6 @@ def _table(layout: Layout) -> PathTable:
 
 
 def _send_packs(client: EngineClient, stack: str, packs: Sequence[Packed]) -> None:
-    from stack.features.registry.packs import send_packs  # few deployments need it
-
     send_packs(client, stack, packs)
 
 
@@ -180,8 +180,6 @@ def _facts(client: EngineClient, stack: str) -> Facts:
 def _lacks_packs(client: EngineClient, labels: Mapping[str, str]) -> bool:
     if PACKS_LABEL not in labels:
         return False
-    from stack.features.registry.packs import has_packs  # few deployments need it
-
     return not has_packs(client, labels)
 
 
@@ -215,8 +213,6 @@ class _Cluster:
         return ""
 
     def why_not_on(self, node: Node, constraints: Sequence[str]) -> str:
-        from stack.check.kept_storage import suits
-
         inspected = self._inspect(node.id)
         if inspected["Spec"].get("Availability", "active") != "active":
             return f"{node.name} takes no new tasks"

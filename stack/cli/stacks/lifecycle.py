@@ -36,6 +36,7 @@ from stack.engine_api.extensions import dependencies_of
 from stack.engine_api.stopping import restart_spec, start_spec
 from stack.errors import StackError, UsageError
 from stack.translate.object_names import stack_label
+lazy from stack.cli.projects.edited_files import warn_of_edits  # other services do not need it
 
 services_argument = click.argument("names", nargs=-1, metavar="[SERVICE]...")
 
@@ -177,8 +178,6 @@ def _update_and_wait(
     converge(client, awaited, waiting, output_of().show, mark=mark)
     wait_for_routes(client, specs, waiting.timeout_s, Poller())
     if any(map(_has_files, specs)):
-        from stack.cli.projects.edited_files import warn_of_edits  # other services do not need it
-
         warn_of_edits(client, specs)
 
 

@@ -18,6 +18,7 @@ from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Service, ServiceStatus, Task, node_name
 from stack.engine_api.docker_phrases import NO_SUITABLE_NODE
 from stack.engine_api.well_known import EXTENSION_LABEL
+lazy from stack.engine_api.extensions import port_settings_of  # slow to import
 
 SERVICE_COLUMNS = table_columns("ID", "Name", "Mode", "Replicas", "Image", "Ports")
 
@@ -217,8 +218,6 @@ def _port_limits(service: Service) -> dict[_Port, _Limits]:
         labels = {EXTENSION_LABEL: json.dumps({"ports": in_force})}
     if EXTENSION_LABEL not in labels:
         return {}
-    from stack.engine_api.extensions import port_settings_of  # slow to import
-
     return {
         _Port(one.target, one.published, str(one.protocol)): _Limits(one.addresses, one.allow)
         for one in port_settings_of(labels)

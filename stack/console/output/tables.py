@@ -7,12 +7,14 @@ from datetime import datetime
 from typing import Any, Final
 
 import click
+lazy import tabulate  # slow to import
 
 from stack.console.option_groups import option_group
 from stack.console.output.rows import WORDS, Columns, Row, is_table
 from stack.console.terminal import ellipsis, harmless, one_line, say, size, text_width
 from stack.engine_api.wording import counted
 from stack.errors import UsageError
+lazy from stack.console.output.row_templates import check_template, filled_in  # slow to import
 lazy from stack.console.output.terminal_table import AGO, UNDER_A_SECOND, terminal_table
 
 _SHORT_ID_LENGTH: Final = 12
@@ -26,8 +28,6 @@ def list_form(value: str) -> str:
         UsageError: the template is wrong.
     """
     if value not in WORDS:
-        from stack.console.output.row_templates import check_template  # slow to import
-
         check_template(value)
     return value
 
@@ -58,8 +58,6 @@ class Listing:
         The last `sentences` columns are never cut. A narrow terminal gets a line for each of them.
         """
         if self.form not in WORDS:
-            from stack.console.output.row_templates import filled_in
-
             _write(filled_in(self.form, rows, columns))
         elif self.quiet:
             for row in rows:
@@ -145,8 +143,6 @@ def show_objects(
     if form == "json":
         say(json.dumps(found, indent=2))
         return
-    from stack.console.output.row_templates import filled_in
-
     rows = [dict.fromkeys(may_lack) | dict(one) for one in found]
     _write(filled_in(form, rows, {}))
 
@@ -179,8 +175,6 @@ def _aligned(cells: Sequence[str], widths: Sequence[int]) -> str:
 
 def markdown_table(rows: Sequence[Sequence[str]], headings: Sequence[str]) -> str:
     """A table for issues and the summaries of pipelines."""
-    import tabulate  # slow to import
-
     cells = [[" ".join(cell.replace("|", "\\|").split()) for cell in row] for row in rows]
     return tabulate.tabulate(cells, headings, tablefmt="github", disable_numparse=True)
 

@@ -26,6 +26,7 @@ from stack.engine.local_engine import LocalEngine
 from stack.errors import EngineError, StackError, UsageError, reason_of
 from stack.translate.object_names import full_image
 from stack.translate.stack_spec import StackSpec
+lazy from stack.deploy.building.api_build import build_through_api, check_api_build  # slow to load
 
 _NO_BUILDX = "secrets, ssh and additional_contexts need Docker's plugin buildx: install it"
 
@@ -51,10 +52,6 @@ def build_images(
     if builds[0].builder and not has_buildx:
         raise UsageError("--builder needs Docker's plugin buildx: install it")
     if not _has_docker():
-        from stack.deploy.building.api_build import (
-            check_api_build,  # the docker SDK is slow to import
-        )
-
         for build in builds:
             check_api_build(build)
     for build in builds:
@@ -153,8 +150,6 @@ def _build(build: Build, engine: Endpoint, *, has_buildx: bool) -> None:
         if _has_docker():
             _build_with_client(build, engine, dockerfile, has_buildx=has_buildx)
         else:
-            from stack.deploy.building.api_build import build_through_api  # slow to import
-
             build_through_api(build, engine, dockerfile or dockerfile_path(build))
 
 

@@ -17,6 +17,7 @@ from stack.compose.builds import Build
 from stack.deploy.building.dockerfile import dockerfile_path, read_dockerfile
 from stack.translate.object_names import full_image
 from stack.user_files import read_required
+lazy from stack.deploy.building.api_build import context_files  # the docker SDK is slow to import
 
 
 def inputs_digest(build: Build, builds: Mapping[str, Build]) -> str:
@@ -73,8 +74,6 @@ def _ignored(build: Build) -> list[str]:
 
 def _files(context: Path, paths: Iterable[str], ignored: list[str]) -> Iterator[str]:
     """Describe the files that some paths or patterns match, and those below them."""
-    from stack.deploy.building.api_build import context_files  # the docker SDK is slow to import
-
     patterns = {posixpath.normpath(path).lstrip("/") or "." for path in paths}
     # Git's own files differ between two checkouts of one commit.
     for name in context_files(str(context), patterns, [*ignored, ".git"]):

@@ -24,6 +24,7 @@ from stack.engine.local_engine import LocalEngine
 from stack.engine.payloads import Node
 from stack.errors import StackError
 from stack.translate.object_names import full_image
+lazy from stack.check.kept_storage import suits  # which takes time to load
 
 _ARCHITECTURES: Final = {
     "x86_64": "amd64",
@@ -128,8 +129,6 @@ class _Cluster:
             return ()
         nodes = self._nodes
         if len(set(map(_platform_of, nodes))) > 1:
-            from stack.check.kept_storage import suits  # which takes time to load
-
             nodes = [
                 node for node in nodes if any(suits(one, node) for one in constraints)
             ] or nodes

@@ -9,7 +9,7 @@ mount.
 
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Literal
+from typing import Literal
 
 import msgspec
 
@@ -19,9 +19,7 @@ from stack.engine_api.path_records import PathRecord
 from stack.engine_api.project_files import shown_path
 from stack.errors import EngineError
 from stack.translate.object_names import scoped, stack_label
-
-if TYPE_CHECKING:
-    from stack.project_files.facts import Facts
+lazy from stack.project_files.facts import Facts, facts_of  # other stacks do not need it
 
 Owner = Literal["project", "cluster", "host"]
 
@@ -47,8 +45,6 @@ def owned_paths(client: EngineClient, stack: str) -> list[OwnedPath]:
     with suppress(EngineError):  # Docker Swarm has no such list
         listing = client.volumes()
         if (listing.get("ProjectPaths") or {}).get(stack):
-            from stack.project_files.facts import facts_of  # other stacks do not need it
-
             facts = facts_of(stack, client.services({"label": stack_label(stack)}), listing)
             found = (_owned(stack, one, facts) for one in facts.records or ())
             return [one for one in found if one is not None]

@@ -7,6 +7,7 @@ of another user, whose configuration could name programs for ``git status`` to r
 import os
 from pathlib import Path
 from typing import Final
+lazy import subprocess  # slow to import
 
 from stack.engine_api.deployment_inputs import Commit
 
@@ -19,8 +20,6 @@ def commit_of(directory: str, *, is_built: bool | None) -> Commit | None:
     path = Path(directory).resolve()
     if not any(os.path.lexists(above / ".git") for above in (path, *path.parents)):
         return None
-    import subprocess  # slow to import
-
     try:
         if not _git(directory, "ls-files"):
             return None
@@ -33,8 +32,6 @@ def commit_of(directory: str, *, is_built: bool | None) -> Commit | None:
 
 
 def _git(directory: str, *arguments: str) -> str:
-    import subprocess
-
     # In a hook, git's variables name another repository or index.
     inherited = {key: value for key, value in os.environ.items() if not key.startswith("GIT_")}
     words = ["git", "--no-optional-locks", "-C", directory, *arguments]

@@ -21,6 +21,7 @@ from stack.engine.payloads import Json
 from stack.engine_api.deployment_inputs import STANDARD_INPUT, DeploymentInputs
 from stack.errors import NotFound
 from stack.translate.stack_spec import StackSpec
+lazy from stack.deploy.inputs.effects import effect_of  # most deployments miss none
 
 _REFERENCE: Final = re.compile(r"\$\{?(\w+)")
 _UNNAMED: Final = (STDIN_NAME, "/dev/", "/proc/")
@@ -132,8 +133,6 @@ def service_files(reading: Reading) -> Iterator[ServiceFile]:
 def _only_in_images(reading: Reading, missing: set[str]) -> Iterator[str]:
     """Yield those variables with which images were built that this deployment does not build."""
     if missing:
-        from stack.deploy.inputs.effects import effect_of  # most deployments miss none
-
         for name in missing:
             effect = effect_of(reading, name)
             if effect is not None and effect.builds:

@@ -7,6 +7,7 @@ import json
 from collections.abc import Iterator, Sequence
 from itertools import zip_longest
 from typing import Any, Final
+lazy from difflib import SequenceMatcher  # an unchanged stack does not need it
 
 from stack.engine_api.redaction import HIDDEN
 
@@ -64,8 +65,6 @@ def _by_member(items: Sequence[Any], member: str) -> dict[str, Any]:
 
 def _paired_by_position(before: list[Any], after: list[Any]) -> Iterator[tuple[int, Any, Any]]:
     """Yield the items that differ. A removed item has its old position, any other its new one."""
-    from difflib import SequenceMatcher  # an unchanged stack does not need it
-
     old_texts = [shown_value(item) for item in before]
     new_texts = [shown_value(item) for item in after]
     matcher = SequenceMatcher(a=old_texts, b=new_texts)

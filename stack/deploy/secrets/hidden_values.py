@@ -11,6 +11,7 @@ import sys
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import Final
+lazy from threading import Thread  # every command imports this module, and few need a thread
 
 _PLACEHOLDER: Final = "***"
 
@@ -78,8 +79,6 @@ def error_descriptor() -> Iterator[int]:
     if not _hidden or sys.stderr.isatty():
         yield sys.stderr.fileno()
         return
-    from threading import Thread  # every command imports this module, and few need a thread
-
     reading, writing = os.pipe()
     copier = Thread(target=_copy_lines, args=(reading,), daemon=True)
     copier.start()

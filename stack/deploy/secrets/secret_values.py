@@ -10,6 +10,7 @@ import select
 import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
+lazy from subprocess import DEVNULL, PIPE, Popen  # slow to import, and few projects need it
 
 from msgspec.structs import replace
 
@@ -101,8 +102,6 @@ def _without_credentials(variables: Mapping[str, str]) -> dict[str, str]:
 
 def _output(command: Sequence[str], loaded: Loaded) -> bytes:
     """Return what a command prints, without one final line break. It may prompt on a terminal."""
-    from subprocess import DEVNULL, PIPE, Popen  # slow to import, and few projects need it
-
     output = b""
     deadline_s = time.monotonic() + TIMEOUT_S
     stdin = None if os.isatty(0) else DEVNULL

@@ -14,6 +14,7 @@ from stack.engine.client import EngineClient
 from stack.engine_api.durations import duration_ns
 from stack.errors import StackError, UsageError
 from stack.translate.object_names import stack_label
+lazy from stack.features.logs.search import LogSearch  # slow to import
 
 _DAY_NS: Final = 24 * 3600 * 10**9
 _UNITS: Final = {"g": 1 << 30, "m": 1 << 20, "k": 1 << 10}
@@ -54,8 +55,6 @@ def rm(client: EngineClient, stack: str, *, yes: bool) -> None:
     A container that still exists has its own log until it is removed. What it has printed up to now
     is not kept then.
     """
-    from stack.features.logs.search import LogSearch  # slow to import
-
     has_services = bool(client.services({"label": stack_label(stack)})) if stack else False
     if not has_services:
         search = LogSearch(client, {"tail": 0, "all": 1}, has_ends=False)

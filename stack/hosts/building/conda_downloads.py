@@ -10,6 +10,8 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import unquote, urlsplit
 
+lazy import certifi
+
 from stack.engine.tls_context import client_context
 from stack.hosts.building.cache import keep, kept
 from stack.hosts.building.errors import BuildError
@@ -74,8 +76,6 @@ def _request(url: str) -> urllib.request.Request:
 
 
 def _trusted() -> ssl.SSLContext:
-    import certifi
-
     context = client_context()
     context.load_verify_locations(certifi.where())  # as pip does, also beside other roots
     for variable in _AUTHORITY_VARIABLES:

@@ -48,4 +48,4 @@ def test_a_short_command_imports_little(
     modules = imported_by(cli, line)
     assert sorted(modules & (NEVER | unneeded)) == []
     ours = sorted(name for name in modules if name.startswith(("stack.", "cluster.")))
-    assert len(ours) <= most_of_ours, "import the new modules in the functions that need them"
+    assert len(ours) <= most_of_ours, "import the new modules with `lazy import`"
