@@ -34,7 +34,7 @@ from tests.simulation.data_ledger import (
 )
 from tests.simulation.data_scenarios import Scenario, Step, scenario_of
 from tests.simulation.data_simulation import DataSimulation, failure_of, story_of
-from tools.support.random_cases import cases, seeds, slow_after
+from tools.support.random_cases import cases, seeds, variants_after
 
 FEW_SEEDS = 10
 SEEDS = cases(1000)
@@ -69,7 +69,7 @@ MUST_HAPPEN = (
 
 
 @pytest.mark.timeout(3600)  # a thousand seeds, on a busy machine
-@pytest.mark.parametrize("seed_count", slow_after(1, [FEW_SEEDS, SEEDS]))
+@pytest.mark.parametrize("seed_count", variants_after(1, [FEW_SEEDS, SEEDS]))
 def test_no_data_is_lost_in_silence(seed_count: int, only_seed: int | None) -> None:
     seen: Counter[str] = Counter()
     for seed in seeds(seed_count, only_seed):

@@ -13,7 +13,7 @@ from tests.simulation.data_homes import NEEDLESS_WAIT, HomeSimulation, home_scen
 from tests.simulation.data_ledger import OLDER_DATA, SECOND_WRITER
 from tests.simulation.data_scenarios import Project, Scenario, Step
 from tests.simulation.data_simulation import failure_of, story_of
-from tools.support.random_cases import cases, seeds, slow_after
+from tools.support.random_cases import cases, seeds, variants_after
 
 SEEDS = cases(1000)
 BUDGET = 30
@@ -34,7 +34,7 @@ MUST_HAPPEN = (
 
 
 @pytest.mark.timeout(3600)  # a thousand seeds, on a busy machine
-@pytest.mark.parametrize("seed_count", slow_after(1, [5, SEEDS]))
+@pytest.mark.parametrize("seed_count", variants_after(1, [5, SEEDS]))
 def test_no_service_starts_without_its_data(seed_count: int, only_seed: int | None) -> None:
     seen: Counter[str] = Counter()
     for seed in seeds(seed_count, only_seed):

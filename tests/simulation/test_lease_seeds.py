@@ -17,11 +17,11 @@ from tests.simulation.data_leases import (
 from tests.simulation.data_ledger import Violation
 from tests.simulation.data_scenarios import Scenario, Step
 from tests.simulation.data_simulation import failure_of, story_of
-from tools.support.random_cases import cases, seeds, slow_after
+from tools.support.random_cases import cases, seeds, variants_after
 
 
 @pytest.mark.timeout(3600)  # hundreds of seeds, on a busy machine
-@pytest.mark.parametrize("seed_count", slow_after(1, [2, cases(200)]))
+@pytest.mark.parametrize("seed_count", variants_after(1, [2, cases(200)]))
 def test_a_volume_never_has_two_writers(seed_count: int, only_seed: int | None) -> None:
     for seed in seeds(seed_count, only_seed):
         scenario = lease_scenario_of(seed)

@@ -19,13 +19,13 @@ from tests.simulation.data_mishaps import (
     mishap_scenario_of,
 )
 from tests.simulation.data_simulation import failure_of, story_of
-from tools.support.random_cases import cases, seeds, slow_after
+from tools.support.random_cases import cases, seeds, variants_after
 
 BUDGET = 200
 
 
 @pytest.mark.timeout(3600)  # hundreds of seeds, on a busy machine
-@pytest.mark.parametrize("seed_count", slow_after(1, [2, cases(200)]))
+@pytest.mark.parametrize("seed_count", variants_after(1, [2, cases(200)]))
 def test_mishaps_cost_no_other_data(seed_count: int, only_seed: int | None) -> None:
     for seed in seeds(seed_count, only_seed):
         scenario = mishap_scenario_of(seed)

@@ -8,13 +8,13 @@ from tests.simulation.data_exchanges import MIXTURE
 from tests.simulation.data_ledger import KEPT_BACKUP
 from tests.simulation.data_restores import RestoreSimulation, restore_scenario_of
 from tests.simulation.data_simulation import failure_of, story_of
-from tools.support.random_cases import cases, seeds, slow_after
+from tools.support.random_cases import cases, seeds, variants_after
 
 BUDGET = 200
 
 
 @pytest.mark.timeout(3600)  # hundreds of seeds, on a busy machine
-@pytest.mark.parametrize("seed_count", slow_after(1, [5, cases(300)]))
+@pytest.mark.parametrize("seed_count", variants_after(1, [5, cases(300)]))
 def test_a_restore_exchanges_all_volumes_or_none(seed_count: int, only_seed: int | None) -> None:
     for seed in seeds(seed_count, only_seed):
         scenario = restore_scenario_of(seed)

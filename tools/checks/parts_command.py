@@ -33,8 +33,8 @@ from tools.lab.programs import REQUIRE_TOOLS
 
 RESULTS = ROOT / ".lab/results"
 CORES = os.cpu_count() or 1
-AT_ONCE = CORES + 3
-"""Enough to keep the cores busy. More only cost CPU time, as clusters that wait are not idle."""
+AT_ONCE = CORES + 2
+"""Enough to keep the cores busy. With more, tests on a slow machine run into their time limits."""
 NAMES = (QUICK, *(part.name for part in PARTS))
 WITH_DOCKERS_SECCOMP = ("one-engine", "data-plane", "hosts", "upgrade")
 """The parts whose engines keep Docker's own profile in a reduced run."""
