@@ -22,9 +22,8 @@ from stack.deploy.images.pull_policy import SPARING, Pull, SparingLookup, data_l
 from stack.deploy.planning.plan import ObservedStack
 from stack.deploy.planning.step_images import observed_steps, step_specs, with_step_images
 from stack.engine.client import EngineClient
-from stack.engine.payloads import Json
+from stack.engine.payloads import Json, stack_in
 from stack.engine.registry_logins import RegistryLogins
-from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.errors import StackError
 from stack.translate.object_names import full_image
 from stack.translate.stack_spec import StackSpec
@@ -57,7 +56,7 @@ class ImageOptions(msgspec.Struct, frozen=True):
         """Pin the image of a service if it `is_new`; also returns the login to send, or ""."""
         named = {**spec, "Name": spec.get("Name", "")}
         logins = self.logins([named])
-        stack = (spec.get("Labels") or {}).get(NAMESPACE_LABEL, "")
+        stack = stack_in(spec)
         lookup = image_digests.registry_lookup(client, stack)
         nothing = ObservedStack(services={}, network_ids={})
         resolve = (self.resolve or "always") if is_new else "never"

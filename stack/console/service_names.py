@@ -10,9 +10,8 @@ from typing import Final
 
 from stack.console.project_choice import command_here, declared_services, project_here
 from stack.engine.client import EngineClient
-from stack.engine.payloads import Service
+from stack.engine.payloads import Service, stack_in
 from stack.engine_api.docker_phrases import AMBIGUOUS
-from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.errors import EngineError, NoComposeFile, NotDeployed, NotFound, StackError, UsageError
 
 _SHORT_ID_LENGTH: Final = 12
@@ -54,7 +53,7 @@ def service_called(
     candidates = namesakes(services, name)
     for service in services:
         if name in (service["Spec"]["Name"], service["ID"]):
-            if candidates and not _stack_of(service):
+            if candidates and not stack_in(service["Spec"]):
                 _refuse_two_meanings(service, candidates)
             return service
     if not candidates:
@@ -101,7 +100,7 @@ def namesakes(services: Sequence[Service], name: str) -> dict[str, Service]:
     return {
         service["Spec"]["Name"]: service
         for service in services
-        if service["Spec"]["Name"] == f"{_stack_of(service)}_{name}"
+        if service["Spec"]["Name"] == f"{stack_in(service['Spec'])}_{name}"
     }
 
 
@@ -116,12 +115,8 @@ def _exact_service(client: EngineClient, name: str) -> Service | None:
         if AMBIGUOUS in str(error):  # a short name such as "b" begins several IDs
             return None
         raise
-    is_exact = name == found["ID"] or (name == found["Spec"]["Name"] and _stack_of(found))
+    is_exact = name == found["ID"] or (name == found["Spec"]["Name"] and stack_in(found["Spec"]))
     return found if is_exact else None
-
-
-def _stack_of(service: Service) -> str:
-    return str((service["Spec"].get("Labels") or {}).get(NAMESPACE_LABEL, ""))
 
 
 def _refuse_two_meanings(single: Service, candidates: dict[str, Service]) -> None:

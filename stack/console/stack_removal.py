@@ -12,7 +12,6 @@ from stack.deploy.stopping.removal import remove_stack
 from stack.engine.client import EngineClient
 from stack.engine_api.wording import counted
 from stack.errors import EngineError, StackError
-from stack.translate.object_names import stack_label
 
 
 def remove_stacks(
@@ -33,7 +32,7 @@ def remove_stacks(
     poller = Poller()
     looked_up = {stack: find_preview(client, stack) for stack in stacks}
     previews = {stack: preview for stack, preview in looked_up.items() if preview}
-    services = {stack: len(client.services({"label": stack_label(stack)})) for stack in stacks}
+    services = {stack: len(client.stack_services(stack)) for stack in stacks}
     listed = ", ".join(
         f"{stack} ({counted(number, 'service')})" for stack, number in services.items()
     )
@@ -70,7 +69,7 @@ def remove_only_previews(
     """
     previews = {stack: find_preview(client, stack) for stack in stacks}
     for stack, preview in previews.items():
-        if preview is None and client.services({"label": stack_label(stack)}):
+        if preview is None and client.stack_services(stack):
             raise StackError(f"stack {stack} is no preview: 'stack rm {stack}' removes it")
     for stack, preview in previews.items():
         if preview is None:

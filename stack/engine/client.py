@@ -66,6 +66,9 @@ class EngineClient(Connection):
         flags = {"status": status, "conditions": conditions}
         return self._list("/services", filters, **{key: "true" for key in flags if flags[key]})
 
+    def stack_services(self, stack: str) -> list[Service]:
+        return self.services({"label": f"{well_known.NAMESPACE_LABEL}={stack}"})
+
     def judge_wait(self, query: Json) -> Json:
         """Return the conditions of some services, and the verdict of a wait for them."""
         try:

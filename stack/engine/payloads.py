@@ -1,6 +1,9 @@
 """The types of the Engine API's JSON, with the members that the client uses."""
 
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Literal, NotRequired, TypedDict
+
+from stack.engine_api.well_known import NAMESPACE_LABEL
 
 if TYPE_CHECKING:
     from stack.engine_api.task_reasons import TaskReason
@@ -133,3 +136,14 @@ class Named(TypedDict, total=False):
 def node_name(node: Node) -> str:
     """A node's host name, or its ID if the host name is not known yet."""
     return str((node.get("Description") or {}).get("Hostname") or node["ID"])
+
+
+def stack_in(item: Mapping[str, Any]) -> str:
+    """The stack that the labels of a spec, a network or a volume name; "" if they name none."""
+    return str((item.get("Labels") or {}).get(NAMESPACE_LABEL, ""))
+
+
+def mounts_of(spec: Mapping[str, Any]) -> list[Json]:
+    """The mounts in the spec of a service."""
+    container = (spec.get("TaskTemplate") or {}).get("ContainerSpec") or {}
+    return container.get("Mounts") or []

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from stack.check.kept_storage import suits
 from stack.deploy.draining.node_data import NodeData
 from stack.deploy.waiting.task_status import has_ended, state_of
-from stack.engine.payloads import Json, Node, Service, Task, node_name
+from stack.engine.payloads import Json, Node, Service, Task, mounts_of, node_name
 from stack.engine_api.backup_policy import defaults_in, policy_in
 from stack.engine_api.proxy import HTTP_PORT, HTTPS_PORT
 from stack.hosts.growth import SAFE_MANAGERS
@@ -118,7 +118,7 @@ def stopped_volumes(now: Snapshot, node_id: str, listed: Sequence[Json]) -> list
     data = _binding_data(now, node_id)
     dumping = set()
     for service in now.services:
-        mounts = service["Spec"]["TaskTemplate"]["ContainerSpec"].get("Mounts") or ()
+        mounts = mounts_of(service["Spec"])
         if any(policy_in((one.get("VolumeOptions") or {}).get("Labels")).dump for one in mounts):
             dumping.add(_name(service))
     for _ in data:  # services that share a volume are backed up together
@@ -222,7 +222,7 @@ def _binding_data(now: Snapshot, node_id: str) -> list[Json]:
 def _failover_after_s(now: Snapshot, service: Service) -> int:
     """Return the shortest `failover_after` of a service's volumes, 0 if they have none."""
     spec = service["Spec"]
-    mounts = spec["TaskTemplate"]["ContainerSpec"].get("Mounts") or ()
+    mounts = mounts_of(spec)
     policies = [policy_in((one.get("VolumeOptions") or {}).get("Labels")) for one in mounts]
     if _name(service) in _users(now.data.volumes) and not any(one.is_wanted for one in policies):
         policies = [defaults_in(spec.get("Labels"))]

@@ -7,8 +7,7 @@ from collections.abc import Callable
 
 from stack.deploy.draining.node_data import data_on
 from stack.engine.client import EngineClient
-from stack.engine.payloads import Json
-from stack.engine_api.well_known import NAMESPACE_LABEL
+from stack.engine.payloads import Json, stack_in
 from stack.errors import StackError
 from stack.hosts.reboot_rules import Snapshot
 
@@ -61,5 +60,5 @@ class Departures:
     def _stack_of(self, volume: Json) -> str:
         for service in self._client.services():
             if service["Spec"]["Name"] in volume["Services"]:
-                return str((service["Spec"].get("Labels") or {}).get(NAMESPACE_LABEL, ""))
+                return stack_in(service["Spec"])
         return ""

@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterable, Mapping
 import msgspec
 
 from stack.compose.volume_keys import keys_of_labels, keys_of_policy
-from stack.engine.payloads import Json, Named, Network
+from stack.engine.payloads import Json, Named, Network, mounts_of
 from stack.engine_api.backup_policy import DEFAULTS_LABEL, BackupPolicy, defaults_in
 from stack.engine_api.host_paths import normal_path, same_paths_in
 from stack.engine_api.project_files import TARGETS, shown_path
@@ -124,7 +124,7 @@ class _Writer:
         settings = beyond_the_api(spec).get("container", {})
         paths = {fill["volume"]: fill["path"] for fill in settings.get("volume_fills", ())}
         mounts = []
-        for mount in spec["TaskTemplate"]["ContainerSpec"].get("Mounts") or ():
+        for mount in mounts_of(spec):
             if mount.get("Source") in paths:
                 mounts.append(self._kept_path(mount, paths[mount["Source"]]))
             else:

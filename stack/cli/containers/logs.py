@@ -36,7 +36,6 @@ from stack.errors import NotDeployed, NotFound, StackError, UsageError
 from stack.features.logs.matches import Matching, last_of_each_task, with_context
 from stack.features.logs.search import LogSearch
 from stack.help_layout import SectionedCommand
-from stack.translate.object_names import stack_label
 
 _LAST_LINES_S: Final = 1
 """How long --follow waits after the time of --until for lines that are still on their way."""
@@ -166,7 +165,7 @@ def stack_logs(client: EngineClient, names: tuple[str, ...], *, shown: _Format) 
     shown = msgspec.structs.replace(shown, joins_streams=True)
     targets = []
     for name in dict.fromkeys(names) or [stack_here()]:
-        services = client.services({"label": stack_label(name)})
+        services = client.stack_services(name)
         if services and root_option("project_name") and named_services([name], lambda: client):
             services = []  # the project's service wins over the stack of that name
         if services:

@@ -9,9 +9,8 @@ from typing import NamedTuple
 from stack.console.output.listings import natural_order
 from stack.console.service_names import refuse_name_of_project, service_called
 from stack.engine.client import EngineClient
-from stack.engine.payloads import Service, Task, node_name
+from stack.engine.payloads import Service, Task, node_name, stack_in
 from stack.engine_api.docker_phrases import NO_SUCH_CONTAINER
-from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.errors import NotFound, UsageError
 from stack.translate.object_names import stack_label
 
@@ -120,11 +119,7 @@ def _service_and_place(services: list[Service], text: str) -> tuple[Service | No
 
 def _stack_hint(client: EngineClient, services: list[Service], name: str) -> str:
     """Return a hint with the stack's tasks if `name` is a stack and not a task, else ""."""
-    names = {
-        one["ID"]: one["Spec"]["Name"]
-        for one in services
-        if (one["Spec"].get("Labels") or {}).get(NAMESPACE_LABEL) == name
-    }
+    names = {one["ID"]: one["Spec"]["Name"] for one in services if stack_in(one["Spec"]) == name}
     if not names:
         return ""
     tasks = client.tasks({"label": stack_label(name), "desired-state": "running"})

@@ -144,7 +144,7 @@ def up(
                 tasks = client.tasks({"label": stack_label(adapted.name)})
                 earlier.update(task["ID"] for task in tasks if has_ended(task))
             if stop_s is not None and not options["dry_run"]:
-                present = client.services({"label": stack_label(adapted.name)})
+                present = client.stack_services(adapted.name)
                 until_deployed.enter_context(stopping_within(client, present, stop_s))
             return adapted
 

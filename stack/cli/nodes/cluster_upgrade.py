@@ -38,7 +38,6 @@ from stack.hosts.open_databases import open_database_ports
 from stack.hosts.package import Packages
 from stack.hosts.upgrade import Upgrade
 from stack.hosts.upgrade_order import Member, member_of
-from stack.translate.object_names import stack_label
 
 _RESTART_TIMEOUT_S: Final = 120
 """The default of --timeout for an upgrade, in which a node only has to restart its daemons."""
@@ -148,7 +147,7 @@ def _check_cluster(client: EngineClient, nodes: list[Node], skipped: set[str]) -
     """Refuse a cluster with a node or a proxy that would stop working under this release."""
     if refusal := upgrade_refusal(nodes):
         raise StackError(f"nothing was changed, as {refusal}")
-    if any(map(is_incompatible_proxy, client.services({"label": stack_label(PROXY_STACK)}))):
+    if any(map(is_incompatible_proxy, client.stack_services(PROXY_STACK))):
         raise StackError(f"nothing was changed, as {INCOMPATIBLE}: {REPLACE_PROXY}")
     left_out = (member_of(node) for node in nodes if node["ID"] in skipped)
     for one in left_out:

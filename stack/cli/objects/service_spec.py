@@ -37,9 +37,8 @@ from stack.deploy.waiting.schedule_status import is_scheduled
 from stack.deploy.waiting.task_status import update_state
 from stack.deploy.waiting.way_back import add_way_back, service_rollback
 from stack.engine.client import EngineClient
-from stack.engine.payloads import FileKind, Json, Service
+from stack.engine.payloads import FileKind, Json, Service, stack_in
 from stack.engine_api.rollout_rules import LONGEST_ROLLOUT_S, PAUSED, UNDECIDED
-from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.errors import NotConverged, NotFound, OutOfSequence, RolledBack, StackError, UsageError
 from stack.help_layout import SectionedCommand
 from stack.translate.service_options import (
@@ -350,7 +349,7 @@ def _apply(
         return client.update_service(service_id, version, *new_spec(service), timeout_s=timeout_s)
 
     found = find_service(client, name)
-    stack = (found["Spec"].get("Labels") or {}).get(NAMESPACE_LABEL, "")
+    stack = stack_in(found["Spec"])
     mark = Mark(began=0, since=0) if waiting.detach else mark_now(client, [found["ID"]])
     try:
         warnings = send(found)

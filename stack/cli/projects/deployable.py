@@ -23,7 +23,7 @@ from stack.deploy.previews import check_kind
 from stack.deploy.secrets.secret_values import with_secret_values
 from stack.engine.client import EngineClient
 from stack.errors import ComposeError, StackError
-from stack.translate.object_names import scoped, stack_label
+from stack.translate.object_names import scoped
 from stack.translate.stack_spec import PathTable, StackSpec
 lazy from stack.cli.projects.project_paths import check_linked_files, stack_with_paths
 lazy from stack.cli.projects.twins import check_no_twin  # only new stacks need it
@@ -139,7 +139,7 @@ def apply_rules(wanted: StackSpec, connect: Callable[[], EngineClient]) -> None:
     if found:
         with contextlib.suppress(StackError):  # the files have to be fixed all the same
             # The managers tolerate settings that running services already have.
-            present = connect().services({"label": stack_label(wanted.name)})
+            present = connect().stack_services(wanted.name)
             refused = refusals(wanted, (service["Spec"] for service in present))
     fatal = set(refused)
     report((str(one) for one in found if one not in fatal), strict=False)

@@ -27,10 +27,9 @@ from stack.deploy.inputs.record import own_names, remembered
 from stack.deploy.planning.file_versions import base_of, with_versions
 from stack.deploy.planning.stack_reader import read_stack
 from stack.engine.client import EngineClient
-from stack.engine.payloads import Json, Named
+from stack.engine.payloads import Json, Named, stack_in
 from stack.engine_api.deployment_inputs import STANDARD_INPUT
 from stack.engine_api.project_files import path_versions, shown_path
-from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.engine_api.wording import name_some
 from stack.errors import StackError
 from stack.project_files.mounting import mounted
@@ -43,7 +42,7 @@ def warn_of_edits(client: EngineClient, specs: Sequence[Json]) -> None:
     """Warn if the project here has other files than services of its stack run with."""
     with suppress(StackError):  # the command needs no compose file, and no valid one
         stack = project_here()
-        own = [spec for spec in specs if (spec.get("Labels") or {}).get(NAMESPACE_LABEL) == stack]
+        own = [spec for spec in specs if stack_in(spec) == stack]
         if not own:
             return
         source, options = _deployed_source(client, stack)

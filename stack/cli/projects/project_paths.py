@@ -228,7 +228,7 @@ class _Cluster:
         """The names in each archive of the services that this deployment describes."""
         stack = self._compose.name
         described = {scoped(stack, service.name) for service in self._compose.services}
-        specs = (one["Spec"] for one in self._client.services({"label": stack_label(stack)}))
+        specs = (one["Spec"] for one in self._client.stack_services(stack))
         containers = (
             one["TaskTemplate"]["ContainerSpec"] for one in specs if one["Name"] in described
         )

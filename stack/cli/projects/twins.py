@@ -12,8 +12,7 @@ import click
 from stack.compose.loader import Reading
 from stack.console.command_context import ARGUMENTS
 from stack.engine.client import EngineClient
-from stack.engine.payloads import Json
-from stack.engine_api.well_known import NAMESPACE_LABEL
+from stack.engine.payloads import Json, mounts_of, stack_in
 from stack.errors import UsageError
 from stack.project_files.names import is_volume_key, relative_path, volume_key
 
@@ -22,7 +21,7 @@ def check_no_twin(client: EngineClient, reading: Reading) -> None:
     """Raise `UsageError` if a stack is new, and another stack looks like the same project."""
     stacks: dict[str, list[Json]] = {}
     for service in client.services():
-        if stack := (service["Spec"].get("Labels") or {}).get(NAMESPACE_LABEL):
+        if stack := stack_in(service["Spec"]):
             stacks.setdefault(stack, []).append(service["Spec"])
     name = reading.resolved.name
     if name in stacks:
@@ -71,6 +70,5 @@ def _is_twin(stack: str, specs: list[Json], reading: Reading) -> bool:
 
 
 def _volumes(specs: Iterable[Json]) -> set[str]:
-    containers = (spec["TaskTemplate"].get("ContainerSpec", {}) for spec in specs)
-    mounts = (mount for container in containers for mount in container.get("Mounts") or ())
+    mounts = (mount for spec in specs for mount in mounts_of(spec))
     return {one["Source"] for one in mounts if one.get("Type") == "volume" and one.get("Source")}

@@ -274,7 +274,7 @@ def rollback(
 
 def _warn_of_stopped(client: EngineClient, stack: str, output: Output) -> None:
     """Name the services that were stopped in the restored revision, as they count as done."""
-    specs = [service["Spec"] for service in client.services({"label": stack_label(stack)})]
+    specs = [service["Spec"] for service in client.stack_services(stack)]
     for name in sorted(spec["Name"] for spec in specs if is_stopped(spec)):
         message = f"{name} is stopped, as it was in that revision: `stack start {name}` starts it"
         output.show(WarningEvent(message=message))
@@ -341,7 +341,7 @@ def _wait_for_stack(client: EngineClient, stack: str, waiting: WaitOptions, outp
             is_news or rollout["OnFailure"] == "atomic"
         ):
             watch.look()  # raises its failure
-        ids = [service["ID"] for service in client.services({"label": stack_label(stack)})]
+        ids = [service["ID"] for service in client.stack_services(stack)]
         if not (ids or rollout):
             raise StackError(f"nothing found in stack: {stack}")
         try:
@@ -349,7 +349,7 @@ def _wait_for_stack(client: EngineClient, stack: str, waiting: WaitOptions, outp
         except StackError as error:
             add_way_back(error, client, stack)
             raise
-        services = client.services({"label": stack_label(stack)})
+        services = client.stack_services(stack)
         for name in (
             s["Spec"]["Name"] for s in services if update_state(s) == "rollback_completed"
         ):

@@ -20,7 +20,6 @@ from stack.deploy.secrets.swarm_secrets import (
 )
 from stack.engine.client import EngineClient
 from stack.errors import StackError, UsageError
-from stack.translate.object_names import stack_label
 from stack.translate.to_compose import to_compose
 
 
@@ -71,7 +70,7 @@ def import_stack(
     """
     if (target or reader_image) and not copies_secrets:
         raise UsageError("--to and --reader-image need --secrets")
-    services = client.services({"label": stack_label(stack)})
+    services = client.stack_services(stack)
     if not services:
         refuse_service(client, stack, "import", "-o", str(directory), takes_stack=True)
         raise StackError(f"nothing found in stack: {stack}")

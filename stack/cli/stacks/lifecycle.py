@@ -35,7 +35,6 @@ from stack.engine.payloads import Json, Service
 from stack.engine_api.extensions import dependencies_of
 from stack.engine_api.stopping import restart_spec, start_spec
 from stack.errors import StackError, UsageError
-from stack.translate.object_names import stack_label
 lazy from stack.cli.projects.edited_files import warn_of_edits  # other services do not need it
 
 services_argument = click.argument("names", nargs=-1, metavar="[SERVICE]...")
@@ -155,7 +154,7 @@ def _chosen(client: EngineClient, names: Sequence[str], *, keeps_data: bool = Fa
     found = [find_service(client, name) for name in names]
     if not found:
         stack = stack_here("name a stack with 'stack -p STACK'")
-        if not (found := client.services({"label": stack_label(stack)})):
+        if not (found := client.stack_services(stack)):
             raise StackError(f"nothing found in stack: {stack}; 'stack up -d' deploys it")
     if keeps_data:
         check_kept(client, found)

@@ -23,7 +23,7 @@ from stack.console.project_choice import stack_argument
 from stack.console.stack_or_services import names_argument, refuse_service, stack_and_services
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
-from stack.engine.payloads import Json, Service
+from stack.engine.payloads import Json, Service, stack_in
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.errors import StackError, UsageError
 from stack.translate.object_names import stack_label
@@ -219,7 +219,7 @@ def ps(
         wanted = within(wanted, "service", *(one["ID"] for one in named))
     tasks = client.tasks(within(of_tasks(client, wanted), "label", stack_label(stack)))
     if names_services:
-        listed = named or client.services({"label": stack_label(stack)})
+        listed = named or client.stack_services(stack)
         if states or not with_stopped:
             listed = services_in(states or ALIVE, listed, tasks)
         for name in sorted(one["Spec"]["Name"].removeprefix(f"{stack}_") for one in listed):
@@ -237,11 +237,7 @@ def ps(
         show_tasks(client, tasks_in(states, tasks), listing)
         return
     all_services = client.services()
-    own_services = [
-        one
-        for one in named or all_services
-        if (one["Spec"].get("Labels") or {}).get(NAMESPACE_LABEL) == stack
-    ]
+    own_services = [one for one in named or all_services if stack_in(one["Spec"]) == stack]
     is_known = bool(named) or any(map(is_scheduled, own_services))
     if not (tasks or is_known or with_stopped):
         raise StackError(f"nothing found in stack: {stack}")

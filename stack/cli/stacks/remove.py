@@ -36,7 +36,7 @@ from stack.engine_api.extensions import dependencies_of
 from stack.engine_api.stopping import is_stopped
 from stack.errors import StackError, UsageError
 from stack.features.registry.removal import check_removable, images_to_remove, remove_images
-from stack.translate.object_names import scoped, stack_label
+from stack.translate.object_names import scoped
 
 _STOP_TIMEOUT_S: Final = 60.0
 """The default of --timeout, well above the ten seconds that a container usually gets to stop."""
@@ -215,7 +215,7 @@ def _deployed(client: EngineClient, stack: str, names: Sequence[str]) -> list[Se
         UsageError: a name is that of a stack, and of no service.
         StackError: a name is unknown.
     """
-    deployed = client.services({"label": stack_label(stack)})
+    deployed = client.stack_services(stack)
     for name in _declared_only(stack, names, deployed):
         _check_declared(client, stack, name.removeprefix(f"{stack}_"))
     wanted = {*names, *(scoped(stack, name) for name in names)}
@@ -232,7 +232,7 @@ def _check_declared(client: EngineClient, stack: str, name: str) -> None:
     with suppress(UsageError):  # without compose files, only deployed services can be named
         if name in declared_services():
             return
-    if name and client.services({"label": stack_label(name)}):
+    if name and client.stack_services(name):
         raise UsageError(
             f"{name} is a stack, and no service of the project, so nothing was removed:"
             f" 'stack rm {name}' without options removes the whole stack"
@@ -262,7 +262,7 @@ def _remove_services(
 
 def _left_waiting(client: EngineClient, stack: str, removed: Sequence[str]) -> Iterator[str]:
     """Yield a warning for each service that requires one of the `removed` services."""
-    for service in client.services({"label": stack_label(stack)}):
+    for service in client.stack_services(stack):
         name = service["Spec"]["Name"]
         dependencies = dependencies_of(service["Spec"]["Labels"]).items()
         missing = [other for other, one in dependencies if one.required and other in removed]

@@ -27,7 +27,7 @@ from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.errors import StackError
 from stack.features.volumes.aside_notes import former_name, note_asides
 from stack.features.volumes.commands import remove_volumes
-from stack.translate.object_names import full_name, scoped, stack_label
+from stack.translate.object_names import full_name, scoped
 
 
 class ChosenVolumes(NamedTuple):
@@ -136,7 +136,7 @@ def _own_volumes(client: EngineClient, stack: str, services: Collection[str]) ->
         sources = {mount.source for one in named for mount in one.mounts}
         names = {name for key, name in declared.items() if key in sources}
     else:
-        removed = {one["Spec"]["Name"] for one in client.services({"label": stack_label(stack)})}
+        removed = {one["Spec"]["Name"] for one in client.stack_services(stack)}
 
     def is_declared(volume: Json) -> bool:
         """Whether the file names the volume, possibly with {{.Task.Slot}} for a number in it."""

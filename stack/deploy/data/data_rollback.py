@@ -15,7 +15,6 @@ from stack.deploy.lease import StackLease
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.errors import EngineError, EngineUnreachable, StackError
-from stack.translate.object_names import stack_label
 
 _ABOUT_UNDO: Final = {
     "needed": "The present data is backed up, so that this can be undone.",
@@ -112,7 +111,7 @@ def roll_back_in_job(
     if begun["Undo"]:
         notify(BackupEvent(message=f"`{begun['Undo']}` undoes this rollback"))
     with past_cancelling(notify):
-        ids = [service["ID"] for service in client.services({"label": stack_label(plan.stack)})]
+        ids = [service["ID"] for service in client.stack_services(plan.stack)]
     return RolledBack(ids, begun["Warnings"])
 
 

@@ -18,7 +18,7 @@ from stack.engine.payloads import Json
 from stack.engine_api.path_records import PathRecord
 from stack.engine_api.project_files import shown_path
 from stack.errors import EngineError
-from stack.translate.object_names import scoped, stack_label
+from stack.translate.object_names import scoped
 lazy from stack.project_files.facts import Facts, facts_of  # other stacks do not need it
 
 Owner = Literal["project", "cluster", "host"]
@@ -45,7 +45,7 @@ def owned_paths(client: EngineClient, stack: str) -> list[OwnedPath]:
     with suppress(EngineError):  # Docker Swarm has no such list
         listing = client.volumes()
         if (listing.get("ProjectPaths") or {}).get(stack):
-            facts = facts_of(stack, client.services({"label": stack_label(stack)}), listing)
+            facts = facts_of(stack, client.stack_services(stack), listing)
             found = (_owned(stack, one, facts) for one in facts.records or ())
             return [one for one in found if one is not None]
     return []

@@ -15,7 +15,7 @@ from urllib.parse import quote
 import msgspec
 
 from stack.engine.client import EngineClient
-from stack.engine.payloads import Json
+from stack.engine.payloads import Json, mounts_of
 from stack.engine_api.path_records import PathRecord
 from stack.engine_api.project_files import shown_path
 from stack.errors import EngineError, StackError
@@ -76,8 +76,7 @@ def _route(takeover: TakeOver) -> str:
 
 
 def _request(wanted: StackSpec, takeover: TakeOver) -> Json:
-    containers = (spec["TaskTemplate"]["ContainerSpec"] for spec in wanted.services)
-    mounts = (mount for container in containers for mount in container.get("Mounts") or ())
+    mounts = (mount for spec in wanted.services for mount in mounts_of(spec))
     own = (mount for mount in mounts if mount.get("Source") == takeover.volume)
     labels = next((mount["VolumeOptions"].get("Labels") for mount in own), None)
     return {

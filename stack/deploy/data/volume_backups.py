@@ -17,10 +17,11 @@ from urllib.parse import quote
 import msgspec
 
 from stack.deploy.events import AnyEvent, BackupEvent, WarningEvent
+from stack.deploy.images.image_digests import image_of
 from stack.deploy.planning.plan import ObservedStack, Step, task_settings
 from stack.deploy.poller import INTERVAL_S, Poller
 from stack.engine.client import EngineClient
-from stack.engine.payloads import Json
+from stack.engine.payloads import Json, mounts_of
 from stack.engine_api.backup_policy import (
     BACKUPS_LABEL,
     BEFORE_DEPLOY_LABEL,
@@ -115,7 +116,7 @@ def back_up(
         "Volumes": volumes.required,
         "Optional": volumes.optional,
         "Declined": _declined(wanted.services),
-        "Images": sorted({_image(spec) for spec in wanted.services}),
+        "Images": sorted({image_of(spec) for spec in wanted.services}),
         "Lease": lease,
     }
 
@@ -239,7 +240,7 @@ def _sources_with(label: str, specs: Iterable[Json]) -> set[str]:
 
 def _policies(specs: Iterable[Json]) -> Iterator[tuple[str, Json, BackupPolicy]]:
     """Yield the source, the labels and the policy of each mount that has one."""
-    for mount in (mount for spec in specs for mount in _mounts(spec)):
+    for mount in (mount for spec in specs for mount in mounts_of(spec)):
         labels = (mount.get("VolumeOptions") or {}).get("Labels") or {}
         with contextlib.suppress(msgspec.DecodeError):  # Docker Swarm stores any label
             if BACKUPS_LABEL in labels:
@@ -266,12 +267,4 @@ def _runs_again(step: Step, observed: ObservedStack) -> bool:
 
 def _has_new_image(step: Step) -> bool:
     """Whether a service is new, or gets another image."""
-    return not step.current or _image(step.request) != _image(step.current["Spec"])
-
-
-def _image(spec: Json) -> str:
-    return str(spec["TaskTemplate"]["ContainerSpec"].get("Image", ""))
-
-
-def _mounts(spec: Json) -> list[Json]:
-    return (spec["TaskTemplate"].get("ContainerSpec") or {}).get("Mounts") or []
+    return not step.current or image_of(step.request) != image_of(step.current["Spec"])

@@ -16,7 +16,6 @@ from stack.engine.client import EngineClient
 from stack.engine.payloads import Service
 from stack.engine_api.well_known import REGISTRY_AUTH_HEADER
 from stack.errors import StackError
-from stack.translate.object_names import stack_label
 
 _LONGEST_WAIT_S = 60.0  # a node that is slower must not hold up the others; its pull goes on
 _PARALLEL_REQUESTS = 8  # each takes a connection of its own
@@ -58,7 +57,7 @@ def pull_new_images(
 def pull_job_images(client: EngineClient, stack: str, waiting: WaitOptions, notify: Notify) -> None:
     """Have the images of cron jobs pulled now: their login may expire before the first run."""
     until_s = time.monotonic() + (0 if waiting.is_detached else waiting.timeout_s)
-    for job in filter(is_scheduled, client.services({"label": stack_label(stack)})):
+    for job in filter(is_scheduled, client.stack_services(stack)):
         _pull_job_image(client, job, until_s, notify)
 
 

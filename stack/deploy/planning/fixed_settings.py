@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import ip_network
 from typing import Final
 
-from stack.engine.payloads import Json, Network, Service
+from stack.engine.payloads import Json, Network, Service, mounts_of
 from stack.engine_api.backup_policy import without_policy
 from stack.engine_api.port_limits import PORT_OPTIONS
 from stack.engine_api.volume_archive import FIRST_FILL_LABEL
@@ -128,7 +128,7 @@ def _mode(spec: Json) -> str:
 def volume_mounts(services: Iterable[Json]) -> Iterator[Json]:
     """Yield the mounts of the volumes that a stack makes."""
     for spec in services:
-        for mount in spec["TaskTemplate"]["ContainerSpec"].get("Mounts") or ():
+        for mount in mounts_of(spec):
             if NAMESPACE_LABEL in _labels(mount.get("VolumeOptions") or {}):
                 yield mount
 

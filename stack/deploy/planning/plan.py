@@ -18,7 +18,7 @@ from stack.deploy.planning.file_versions import (
     with_versions,
 )
 from stack.deploy.planning.step_images import with_running_images
-from stack.engine.payloads import FileKind, Json, Named, Service
+from stack.engine.payloads import FileKind, Json, Named, Service, mounts_of
 from stack.engine_api.extensions import dependencies_of, routes_of
 from stack.engine_api.host_paths import may_hold_data, normal_path
 from stack.engine_api.port_limits import PortPolicy
@@ -252,7 +252,7 @@ def _exclusive(spec: Json) -> set[str]:
 
 def written_storage(spec: Json) -> set[str]:
     """Return the volumes that a service writes to, and those host paths that may hold data."""
-    mounts = ((spec.get("TaskTemplate") or {}).get("ContainerSpec") or {}).get("Mounts") or ()
+    mounts = mounts_of(spec)
     sources = (one["Source"] for one in mounts if one.get("Source") and not one.get("ReadOnly"))
     return {one for one in sources if not one.startswith("/") or may_hold_data(normal_path(one))}
 

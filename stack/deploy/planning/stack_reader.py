@@ -17,7 +17,7 @@ from stack.deploy.planning.fixed_settings import (
 from stack.deploy.planning.plan import ObservedStack
 from stack.deploy.planning.running_compose import project_of
 from stack.engine.client import EngineClient
-from stack.engine.payloads import FileKind, Json, Named, Network, Service
+from stack.engine.payloads import FileKind, Json, Named, Network, Service, mounts_of
 from stack.engine_api.docker_phrases import ONLY_LABELS
 from stack.engine_api.project_files import archived_paths
 from stack.engine_api.volume_archive import BEING_FILLED, FIRST_FILL_LABEL
@@ -194,7 +194,7 @@ def _volumes(client: EngineClient, wanted: StackSpec) -> list[Json]:
 
 def _mounts(specs: Iterable[Json]) -> Iterator[Json]:
     for spec in specs:
-        yield from spec["TaskTemplate"].get("ContainerSpec", {}).get("Mounts") or ()
+        yield from mounts_of(spec)
 
 
 def adopt(client: EngineClient, wanted: StackSpec, observed: ObservedStack) -> ObservedStack:

@@ -13,7 +13,6 @@ from stack.deploy.stopping.removal import Removal
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Service
 from stack.errors import EngineError
-from stack.translate.object_names import stack_label
 
 
 def remove_services(
@@ -34,7 +33,7 @@ def remove_services(
     _record(client, stack, lease, "as it was found")
     removal = Removal(client, stack, timeout_s, lambda event: report(line_of(event)), lease.poller)
     removal.remove(steps)
-    if client.services({"label": stack_label(stack)}):  # else the managers keep it as removed
+    if client.stack_services(stack):  # else the managers keep it as removed
         _record(client, stack, lease, "services removed")
     removal.wait_for_tasks([task["ID"] for task in tasks], timeout_s * len(steps))
 

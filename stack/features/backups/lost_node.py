@@ -12,8 +12,7 @@ from stack.console.terminal import one_line, say
 from stack.console.volume_jobs import data_job, print_steps
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
-from stack.engine.payloads import Json, Node
-from stack.engine_api.well_known import NAMESPACE_LABEL
+from stack.engine.payloads import Json, Node, stack_in
 from stack.errors import EngineError, NotFound, StackError, Unavailable
 from stack.features.backups.offsite import OFFSITE_PATH, slow_request
 from stack.hosts.succession import BackupSource, Succession, volumes_at_home
@@ -40,7 +39,7 @@ def choose_sources(client: EngineClient, listed: Json, node_id: str) -> dict[str
         name = backups["Name"]
         if name not in lost or lost[name].get("IsRenewable") or backups.get("IsBehindMembers"):
             continue
-        stack = (lost[name].get("Labels") or {}).get(NAMESPACE_LABEL, "")
+        stack = stack_in(lost[name])
         keepers = ("", *(kept["NodeID"] for kept in backups["Kept"]))
         keeper_id = next((one for one in keepers if _can_restore(client, name, one)), None)
         if keeper_id is not None:

@@ -13,7 +13,6 @@ from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine_api.durations import duration_ns
 from stack.errors import StackError, UsageError
-from stack.translate.object_names import stack_label
 lazy from stack.features.logs.search import LogSearch  # slow to import
 
 _DAY_NS: Final = 24 * 3600 * 10**9
@@ -55,7 +54,7 @@ def rm(client: EngineClient, stack: str, *, yes: bool) -> None:
     A container that still exists has its own log until it is removed. What it has printed up to now
     is not kept then.
     """
-    has_services = bool(client.services({"label": stack_label(stack)})) if stack else False
+    has_services = bool(client.stack_services(stack)) if stack else False
     if not has_services:
         search = LogSearch(client, {"tail": 0, "all": 1}, has_ends=False)
         if stack:

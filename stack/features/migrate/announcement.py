@@ -23,7 +23,7 @@ from stack.features.migrate.survey import Survey, inspect_containers, survey
 from stack.features.migrate.taken_ports import taken_ports
 from stack.features.migrate.written_files import files_of_the_start, files_outside_volumes
 from stack.hosts.host import Host
-from stack.translate.object_names import scoped, stack_label
+from stack.translate.object_names import scoped
 
 
 class Announcement:
@@ -89,7 +89,7 @@ class Announcement:
             print_warnings(files_outside_volumes(facts))
         if client := self._client:
             refused += taken_ports(client, name, facts.containers)
-            if client.services({"label": stack_label(name)}):
+            if client.stack_services(name):
                 refused.append(f"the cluster has a stack {name} already: 'stack rm' removes it")
         return refused
 

@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterator, Sequence
 from stack.check.kept_storage import suits
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
-from stack.engine.payloads import Json, Node, node_name
+from stack.engine.payloads import Json, Node, mounts_of, node_name
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.errors import StackError
 from stack.features.migrate.containers import PROJECT_LABEL
@@ -107,7 +107,7 @@ def _stranded_services(client: EngineClient, node: Node) -> Iterator[str]:
             continue
         placement = spec["TaskTemplate"].get("Placement") or {}
         fitting = [one for one in others if suits(placement.get("Constraints") or (), one)]
-        mounts = spec["TaskTemplate"]["ContainerSpec"].get("Mounts") or ()
+        mounts = mounts_of(spec)
         paths = sorted({one["Source"] for one in mounts if one["Type"] == "bind"})
         if not fitting:
             yield f"the constraints of {spec['Name']} suit no other node: change them, and deploy"

@@ -38,7 +38,6 @@ from stack.features.migrate.unused_data import how_to_remove
 from stack.hosts.destination import Destination, remembered_destination
 from stack.hosts.host import Host
 from stack.hosts.steps import membership, node_of, step
-from stack.translate.object_names import stack_label
 
 
 class Cluster(Protocol):
@@ -144,7 +143,7 @@ class Migration:
                 " or --finish has ended it; --to-compose returns any stack"
             )
         for record in records:
-            services = self._client().services({"label": stack_label(record.project)})
+            services = self._client().stack_services(record.project)
             specs = (one["Spec"] for one in services)
             print_warnings(unknown_to_compose(record.mounts, record.images, specs))
         if records:
@@ -312,7 +311,7 @@ class Migration:
 
     def _wait_for_stack(self, stack: str) -> None:
         client = self._client()
-        ids = [one["ID"] for one in client.services({"label": stack_label(stack)})]
+        ids = [one["ID"] for one in client.stack_services(stack)]
         waiting = WaitOptions(self._request.timeout_s, stable_s=0.0)
         converge(client, ids, waiting, Output().show)
 
@@ -357,7 +356,7 @@ class Migration:
 
     def _is_deployed(self, stack: str) -> bool:
         client = self._cluster.client()
-        return client is not None and bool(client.services({"label": stack_label(stack)}))
+        return client is not None and bool(client.stack_services(stack))
 
     def _running_projects(self) -> list[str]:
         return running_projects(map(container_of, inspect_containers(self._host)))

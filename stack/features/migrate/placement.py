@@ -15,7 +15,7 @@ from stack.engine.payloads import Json, Node, node_name
 from stack.errors import StackError
 from stack.features.migrate.facts import Facts
 from stack.project_files.uses import fits_one_node
-from stack.translate.object_names import scoped, stack_label
+from stack.translate.object_names import scoped
 from stack.translate.stack_spec import StackSpec
 
 
@@ -64,7 +64,7 @@ def release(client: EngineClient, stack: str, node_id: str) -> None:
         spec["TaskTemplate"]["Placement"]["Constraints"] = others
         client.update_service(service_id, service["Version"]["Index"], spec)
 
-    services = client.services({"label": stack_label(stack)})
+    services = client.stack_services(stack)
     held = [one["ID"] for one in services if _constraint(node_id) in _constraints(one["Spec"])]
     for service_id in held:
         remove_constraint(service_id)

@@ -39,7 +39,6 @@ from stack.features.migrate.sqlite_logs import take_logs
 from stack.features.migrate.stack_changes import Mounts, written_mounts
 from stack.features.migrate.survey import Survey
 from stack.hosts.host import Host
-from stack.translate.object_names import stack_label
 from stack.translate.stack_spec import StackSpec
 
 _STABLE_S: Final = 5.0
@@ -179,7 +178,7 @@ def _mounts(facts: Facts, wanted: StackSpec) -> Mounts:
 def _check_cluster(client: EngineClient, facts: Facts, node_id: str) -> None:
     """Refuse if the cluster has a stack or data that would be used in place of Compose's."""
     stack = facts.compose.name
-    if client.services({"label": stack_label(stack)}):
+    if client.stack_services(stack):
         raise StackError(f"the cluster has a stack {stack} already: 'stack rm {stack}' removes it")
     kinds = {one.volume: one.kind for one in make_plan(facts).storage if one.kind != "remote"}
     for one in client.volumes()["Volumes"]:

@@ -16,9 +16,9 @@ from stack.compose.loader import Loaded
 from stack.compose.types import Ipam, IpamConfig, Network
 from stack.console.command_context import print_warnings
 from stack.engine.client import EngineClient
-from stack.engine.payloads import Json
+from stack.engine.payloads import Json, stack_in
 from stack.engine_api.port_limits import port_policy
-from stack.engine_api.well_known import NAMESPACE_LABEL, SHARED_BY_LABEL
+from stack.engine_api.well_known import SHARED_BY_LABEL
 from stack.errors import NotFound
 from stack.features.migrate.facts import Facts
 from stack.features.migrate.network_names import networks_of
@@ -96,7 +96,7 @@ def other_users(
     networks = _created(client, names)
     for service in client.services() if networks else ():
         spec = service["Spec"]
-        if (spec.get("Labels") or {}).get(NAMESPACE_LABEL) in projects:
+        if stack_in(spec) in projects:
             continue
         for joined in spec["TaskTemplate"].get("Networks") or ():
             if name := networks.get(joined["Target"]):

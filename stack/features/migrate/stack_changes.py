@@ -5,7 +5,7 @@ The old containers know nothing of later deployments: they start with their own 
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from stack.engine.payloads import Json
+from stack.engine.payloads import Json, mounts_of
 
 Mounts = Mapping[str, Mapping[str, str]]
 """By service and target: the volume or path that is mounted, "" for an anonymous volume."""
@@ -15,7 +15,7 @@ def written_mounts(specs: Iterable[Json]) -> dict[str, dict[str, str]]:
     """Return the `Mounts` to which services may write."""
     found = {}
     for spec in specs:
-        mounts = spec["TaskTemplate"]["ContainerSpec"].get("Mounts") or ()
+        mounts = mounts_of(spec)
         written = (one for one in mounts if one["Type"] != "tmpfs" and not one.get("ReadOnly"))
         found[spec["Name"]] = {one["Target"]: one.get("Source", "") for one in written}
     return found

@@ -38,7 +38,6 @@ from stack.features.migrate.record import (
 )
 from stack.features.migrate.survey import inspect_containers, survey
 from stack.features.migrate.way_back import break_own_lease, return_to_compose
-from stack.translate.object_names import stack_label
 
 _OF_FORMER_STACK: Final[frozenset[LossKind]] = frozenset({"data", "empty", "backup"})
 """Such losses compare with a stack that has returned to Compose, which has had the data since."""
@@ -178,7 +177,7 @@ def _carry_out(
             watches.append(_watch(server, project))
     _follow(watches, until_up=False)
     for project in server.projects:
-        specs = specs_of(server.client.services({"label": stack_label(project)}))
+        specs = specs_of(server.client.stack_services(project))
         wait_for_routes(server.client, specs, server.timeout_s, Poller(), Output().show)
 
 
@@ -205,7 +204,7 @@ def _has_succeeded(server: Server) -> bool:
     """Wait for the deployments of a killed run, and return whether all exist and succeed."""
     for project in server.projects:
         break_own_lease(server.client, project)
-        if not server.client.services({"label": stack_label(project)}):
+        if not server.client.stack_services(project):
             return False
     say(phases.DEPLOYING)
     with contextlib.suppress(NotConverged):

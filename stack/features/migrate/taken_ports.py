@@ -6,9 +6,8 @@ Such a port is open on every node, so neither the stack nor an old container cou
 from collections.abc import Collection, Iterable, Iterator, Set
 
 from stack.engine.client import EngineClient
-from stack.engine.payloads import Service
+from stack.engine.payloads import Service, stack_in
 from stack.engine_api import proxy
-from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.features.migrate.containers import Container
 
 
@@ -26,7 +25,7 @@ def claimed_ports(
     """Yield a line for each port, such as "80/tcp", that a stack which is not `leaving` claims."""
     for service in services:
         spec = service["Spec"]
-        if (spec.get("Labels") or {}).get(NAMESPACE_LABEL) in leaving:
+        if stack_in(spec) in leaving:
             continue
         ports = (spec.get("EndpointSpec") or {}).get("Ports") or ()
         on_all_nodes = (one for one in ports if one.get("PublishMode") != "host")

@@ -25,7 +25,6 @@ from stack.features.migrate.record import Record, enter_phase, remove_record
 from stack.features.migrate.returned_data import ReturnedData
 from stack.features.migrate.stack_changes import moved_data
 from stack.features.migrate.taken_ports import taken_ports
-from stack.translate.object_names import stack_label
 
 
 def return_to_compose(
@@ -126,5 +125,5 @@ def _obstacles(client: EngineClient, engine: Connection, record: Record) -> Iter
         )
     yield from taken_ports(client, record.project, record.containers)
     yield from shared_networks.other_users(client, record.shared_networks, record.group)
-    services = client.services({"label": stack_label(record.project)})
+    services = client.stack_services(record.project)
     yield from moved_data(record.mounts, (one["Spec"] for one in services))

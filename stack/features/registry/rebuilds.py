@@ -29,7 +29,7 @@ from stack.engine_api.wording import name_some
 from stack.errors import EngineError, StackError, reason_of
 from stack.features.registry.held_blobs import HeldBlobs
 from stack.features.registry.image_content import differences
-from stack.translate.object_names import full_image, stack_label
+from stack.translate.object_names import full_image
 
 _NAMED_DIFFERENCES: Final = 3
 _JOB_MODES: Final = frozenset({"ReplicatedJob", "GlobalJob"})
@@ -140,7 +140,7 @@ def _images_with_data(client: EngineClient, stack: str) -> dict[str, dict[str, l
 
     Jobs are left out, as they have no container to keep.
     """
-    specs = [service["Spec"] for service in client.services({"label": stack_label(stack)})]
+    specs = [service["Spec"] for service in client.stack_services(stack)]
     names = _with_data(client, specs) if specs else set()
     found: dict[str, dict[str, list[str]]] = defaultdict(dict)
     for spec in sorted(specs, key=lambda spec: spec["Name"]):

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from cluster.model.networks.network import ENCRYPTION_OPTION
 from stack.compose.yaml_output import write_yaml
-from stack.engine.payloads import Json, Network
+from stack.engine.payloads import Json, Network, stack_in
 from stack.engine_api.anonymous_volumes import TARGET_LABEL
 from stack.engine_api.companions import ROLE_LABEL, ROLES
 from stack.engine_api.extensions import routes_of
@@ -15,7 +15,7 @@ from stack.engine_api.front_proxies import EXPOSE_LABEL
 from stack.engine_api.host_paths import normal_path
 from stack.features.migrate.departure import domains
 from stack.features.migrate.departure.caddyfile import Logins, caddyfile
-from stack.features.migrate.departure.plan import StackPlan, attachments_of, owner_of
+from stack.features.migrate.departure.plan import StackPlan, attachments_of
 from stack.features.migrate.departure.replicas import Replica
 from stack.translate.file_values import for_a_file, user_labels
 from stack.translate.json_members import filled, member_at, without_empty
@@ -253,7 +253,7 @@ class _Writer:
 
     def _declare_network(self, network: Network) -> str:
         name = network["Name"]
-        if owner_of(network) != self._plan.stack:
+        if stack_in(network) != self._plan.stack:
             self.sections["networks"][name] = {"name": name, "external": True}
             return name
         key = name.removeprefix(f"{self._plan.stack}_")

@@ -10,12 +10,12 @@ import posixpath
 from collections.abc import Collection, Iterator
 from typing import Final, NamedTuple
 
-from stack.engine.payloads import Json, Network, Service
+from stack.engine.payloads import Json, Network, Service, stack_in
 from stack.engine_api import proxy
 from stack.engine_api.extensions import HttpRoute, routes_of
 from stack.engine_api.well_known import IMAGE_LABEL, NAMESPACE_LABEL
 from stack.features.migrate.departure.facts import Front
-from stack.features.migrate.departure.plan import StackPlan, make_plan, owner_of
+from stack.features.migrate.departure.plan import StackPlan, make_plan
 from stack.features.migrate.departure.replicas import Replica
 from stack.features.proxy.rules import IMAGE, ProxyOptions
 from stack.translate.json_members import filled, member_at
@@ -153,7 +153,7 @@ def guest_file(plan: StackPlan, networks: Collection[str]) -> Json:
     front = front_of(plan)
     mounts = _mounts(plan, f"../{plan.stack}", f"{GUESTS}/{plan.stack}")
     # Under a second key, Compose would join one of the front's own networks twice.
-    of_front = {one["Name"] for one in plan.facts.networks if owner_of(one) == front.stack}
+    of_front = {one["Name"] for one in plan.facts.networks if stack_in(one) == front.stack}
     others = [name for name in networks if name not in of_front]
     keys = [name.removeprefix(f"{front.stack}_") for name in networks if name in of_front]
     return {

@@ -5,9 +5,8 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from stack.deploy.waiting.task_status import by_age, has_ended, state_of
-from stack.engine.payloads import Json, Network, Node, Service, Task, node_name
+from stack.engine.payloads import Json, Network, Node, Service, Task, node_name, stack_in
 from stack.engine_api import proxy
-from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.features.proxy.rules import ProxyOptions
 
 
@@ -120,7 +119,7 @@ class ServerFacts:
 
 def stack_of(service: Service) -> str:
     """Return the stack of a service; "" if it has none."""
-    return str((service["Spec"].get("Labels") or {}).get(NAMESPACE_LABEL, ""))
+    return stack_in(service["Spec"])
 
 
 def node_names(entries: Iterable[Json]) -> str:

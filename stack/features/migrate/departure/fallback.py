@@ -49,7 +49,7 @@ def fall_back(server: Server, clients: Clients, departure: Departure) -> None:
         _wait(clients[stack], stack, server.timeout_s)
     _move_back(server, departure)
     for stack, client in clients.items():
-        for service in client.services({"label": stack_label(stack)}):
+        for service in client.stack_services(stack):
             name = service["Spec"]["Name"]
             if rules := departure.placements.get(name):
                 change_service(client, name, partial(service_changes.set_placement, rules=rules))
@@ -84,7 +84,7 @@ def _resume(client: EngineClient, stack: str, departure: Departure) -> bool:
             service_changes.set_ports(spec, ports)
         service_changes.resume(spec)
 
-    services = client.services({"label": stack_label(stack)})
+    services = client.stack_services(stack)
     is_stopped = any(INTERIM_STOP_LABEL in one["Spec"]["Labels"] for one in services)
     for service in services:
         change_service(client, service["Spec"]["Name"], change)
@@ -92,7 +92,7 @@ def _resume(client: EngineClient, stack: str, departure: Departure) -> bool:
 
 
 def _wait(client: EngineClient, stack: str, timeout_s: float) -> None:
-    service_ids = [one["ID"] for one in client.services({"label": stack_label(stack)})]
+    service_ids = [one["ID"] for one in client.stack_services(stack)]
     waiting = WaitOptions(timeout_s, stable_s=0.0)
     try:
         converge(client, service_ids, waiting, Output().show)

@@ -5,9 +5,9 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, Literal, NamedTuple
 
-from stack.engine.payloads import Json, Network
+from stack.engine.payloads import Json, Network, stack_in
 from stack.engine_api.project_files import TARGETS
-from stack.engine_api.well_known import CONTAINER_NAME_LABEL, NAMESPACE_LABEL, PREDEFINED_NETWORKS
+from stack.engine_api.well_known import CONTAINER_NAME_LABEL, PREDEFINED_NETWORKS
 from stack.features.migrate.departure.facts import ClusterFacts
 from stack.features.migrate.departure.published_ports import PublishedPort, ports_of
 from stack.features.migrate.departure.replicas import Replica, replicas_of
@@ -92,7 +92,7 @@ class StackPlan:
     def shared_networks(self) -> dict[str, Network]:
         """Return by name the networks that the stack has joined, and that are not its own."""
         joined = (network for one in self.replicas for network, _ in self.networks_of(one))
-        return {one["Name"]: one for one in joined if owner_of(one) != self.stack}
+        return {one["Name"]: one for one in joined if stack_in(one) != self.stack}
 
     def moved(self) -> list[Storage]:
         """Return the storage that has to be moved to the server."""
@@ -124,11 +124,6 @@ def make_plan(
 def attachments_of(spec: Json) -> list[Json]:
     """Return the networks of a service's spec, which older Docker clients put in another place."""
     return list(spec["TaskTemplate"].get("Networks") or spec.get("Networks") or ())
-
-
-def owner_of(network: Network) -> str:
-    """Return the stack that has declared a network; "" if there is none."""
-    return str((network.get("Labels") or {}).get(NAMESPACE_LABEL, ""))
 
 
 def _file_name(target: str) -> str:

@@ -18,7 +18,7 @@ from stack.console.terminal import say
 from stack.deploy.poller import Poller
 from stack.deploy.stopping.removal import remove_stack
 from stack.deploy.stopping.service_stops import change_service, stop_services
-from stack.engine.payloads import Json
+from stack.engine.payloads import Json, stack_in
 from stack.errors import RolledBack, StackError
 from stack.features.migrate import phases, shared_networks
 from stack.features.migrate.departure import (
@@ -35,7 +35,7 @@ from stack.features.migrate.departure.deliveries import Deliveries
 from stack.features.migrate.departure.fallback import fall_back
 from stack.features.migrate.departure.host_names import host_names_of, running_host_names
 from stack.features.migrate.departure.obstacles import unfit_stacks
-from stack.features.migrate.departure.plan import StackPlan, make_plans, owner_of
+from stack.features.migrate.departure.plan import StackPlan, make_plans
 from stack.features.migrate.departure.record import Departure, TakenPorts
 from stack.features.migrate.departure.stack_locks import Clients, locked_stacks
 from stack.features.migrate.departure.survey import find_obstacles, read_cluster
@@ -43,7 +43,6 @@ from stack.features.migrate.project_switch import Server
 from stack.features.migrate.returned_data import UNWRITTEN, remove_returned
 from stack.features.migrate.way_back import break_own_lease
 from stack.features.volumes.transfers import move_volume
-from stack.translate.object_names import stack_label
 
 _PRIVATE: Final = 0o700
 _NO_PORTS: Final = TakenPorts(ports=(), settings=())
@@ -280,7 +279,7 @@ class _Switch:
         engine = self._server.engine
         shared = {name: one for plan in self._plans for name, one in plan.shared_networks().items()}
         of_cluster = self._plans[0].facts.networks
-        own = [one["Name"] for one in of_cluster if owner_of(one) in self._server.projects]
+        own = [one["Name"] for one in of_cluster if stack_in(one) in self._server.projects]
         compose_project.free_names(engine, [*own, *shared], is_bridge=False)
         self._store(networks=tuple(shared))
         for network in shared.values():
@@ -306,7 +305,7 @@ def _record_of(server: Server) -> Departure | None:
 
 def _has_left(server: Server, earlier: Departure) -> bool:
     """Whether a killed run can only end under Compose, as also if a user has removed its stack."""
-    services = (server.client.services({"label": stack_label(one)}) for one in earlier.stacks)
+    services = (server.client.stack_services(one) for one in earlier.stacks)
     return earlier.phase == "leaving" or (earlier.phase == "starting" and not all(services))
 
 
