@@ -12,10 +12,11 @@ from stack.engine_api.rollout_rules import LONGEST_ROLLOUT_S
 _SHORTEST_LOCK_WAIT_S: Final = 60.0
 """This outlasts the lock of a client that was killed."""
 
+timeout_option = seconds_option(
+    "--timeout", "timeout_s", default=TASKS_TIMEOUT_S, text="How long to wait for the tasks."
+)
 _TIMES = (
-    seconds_option(
-        "--timeout", "timeout_s", default=TASKS_TIMEOUT_S, text="How long to wait for the tasks."
-    ),
+    timeout_option,
     seconds_option(
         "--stable",
         "stable_s",

@@ -24,6 +24,7 @@ changes. They do the same with a service whose storage another service takes ove
 
 import contextlib
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from http import HTTPStatus
 from typing import Protocol
 
 import msgspec
@@ -84,8 +85,7 @@ lazy from stack.deploy.data.preview_data import copy_data  # few deployments nee
 _PRUNE_TIMEOUT_S = 60.0
 """How long a detached deployment waits for the tasks of pruned services to end."""
 
-_FORBIDDEN = 403
-_REFUSED = (400, _FORBIDDEN, 404, 409, 501)
+_REFUSED = (400, 403, 404, 409, 501)
 """The HTTP statuses with which a server refuses what was sent, as opposed to failing itself."""
 
 _PRUNED_AT_ONCE = ("service", "network")
@@ -538,7 +538,7 @@ class Deployment:
             verdict = try_steps(self._client, self._described, steps, prune=self._prunes)
             if refusals := verdict.refusals:
                 text = "\n".join(refusals)
-                if error.status == _FORBIDDEN and str(error) not in text:
+                if error.status == HTTPStatus.FORBIDDEN and str(error) not in text:
                     text += f"\n{error}"  # a dry run is not audited, so it tells a token less
                 error.args = (text,)
 

@@ -7,7 +7,7 @@ from stack.cli.projects.existing_preview import as_deployed
 from stack.cli.stacks.lifecycle import services_argument
 from stack.console.command_context import pass_client, print_warnings
 from stack.console.image_options import ImageOptions, StackPinning
-from stack.console.option_groups import choice_option
+from stack.console.option_groups import choice_option, default_flag
 from stack.console.project import ProjectOptions, load_project
 from stack.console.terminal import say
 from stack.deploy.images.database_images import DatabaseImages
@@ -26,12 +26,7 @@ _POLICIES: dict[str, ResolveImage | None] = {"always": None, "missing": "changed
 @click.option("--include-deps", is_flag=True, help="Include the services' dependencies.")
 @choice_option("--policy", _POLICIES, "With missing, deployed images are not looked up again.")
 @click.option("--ignore-pull-failures", is_flag=True, help="Only warn of a missing image.")
-@click.option(
-    "--ignore-buildable",
-    is_flag=True,
-    expose_value=False,
-    help="Ignored: accepted for scripts written for Docker Compose.",
-)
+@default_flag("--ignore-buildable", "accepted for scripts written for Docker Compose")
 @click.option("-q", "--quiet", is_flag=True, help="Do not list the images.")
 @pass_client
 def pull(

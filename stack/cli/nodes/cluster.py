@@ -26,6 +26,7 @@ from stack.console.command_context import api_client, context_of, given_host, pa
 from stack.console.confirmation import confirm, yes_option
 from stack.console.files import read_text
 from stack.console.node_options import UNPRIVILEGED_PORT, node_options, print_address_warnings
+from stack.console.option_groups import repeated_option
 from stack.console.output.tables import object_format_option, show_objects
 from stack.console.remembered_manager import trust_new_hosts, use_manager
 from stack.console.terminal import say
@@ -107,12 +108,10 @@ def use(host: str) -> None:
     metavar="PORT",
     help=f"UDP port of encrypted networks on all nodes. Default: {DEFAULT_ENCRYPTION_PORT}.",
 )
-@click.option(
-    "--default-addr-pool",
+@repeated_option(
+    "--default-addr-pool CIDR",
+    "Address range from which networks get their subnets; repeatable. Default: 10.0.0.0/8.",
     "pools",
-    multiple=True,
-    metavar="CIDR",
-    help="Address range from which networks get their subnets; repeatable. Default: 10.0.0.0/8.",
 )
 @click.option(
     "--default-addr-pool-mask-length",

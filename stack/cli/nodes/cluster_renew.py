@@ -8,11 +8,10 @@ from typing import Final
 
 import click
 
-from stack.cli.nodes.node_hosts import open_fleet
+from stack.cli.nodes.node_hosts import open_fleet, user_option
 from stack.console.command_context import now_s, pass_client
 from stack.console.confirmation import read_secret
 from stack.console.duration_type import seconds_option
-from stack.console.option_groups import text_option
 from stack.console.terminal import one_line, say
 from stack.engine.client import EngineClient
 from stack.errors import Unavailable
@@ -25,10 +24,7 @@ _KEY_VARIABLE: Final = "STACK_UNLOCK_KEY"
 
 
 @click.command("renew")
-@text_option(
-    "--user TEXT",
-    "SSH user for nodes not added with 'stack node add'. Default: from -H or your SSH config.",
-)
+@user_option
 @click.option(
     "--key-file",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),

@@ -7,14 +7,14 @@ from typing import Final
 
 import click
 
-from stack.cli.nodes.node_hosts import open_fleet, package_option
+from stack.cli.nodes.node_hosts import open_fleet, package_option, user_option
 from stack.console.command_context import (
     pass_client,
     print_warnings,
 )
 from stack.console.confirmation import can_ask, confirm, yes_option
 from stack.console.duration_type import seconds_option
-from stack.console.option_groups import repeated_option, text_option
+from stack.console.option_groups import repeated_option
 from stack.console.terminal import one_line, say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Node
@@ -58,10 +58,7 @@ _MAX_BATCH: Final = 64
 @package_option
 @click.option("--dry-run", is_flag=True, help="Check the hosts and show the steps; change nothing.")
 @repeated_option("--skip NODE", "Leave a node out; repeatable.")
-@text_option(
-    "--user TEXT",
-    "SSH user for nodes not added with 'stack node add'. Default: from -H or your SSH config.",
-)
+@user_option
 @click.option(
     "--batch",
     type=click.IntRange(1, _MAX_BATCH),

@@ -16,7 +16,7 @@ from stack.console.command_context import (
     given_context,
     given_host,
 )
-from stack.console.option_groups import repeated_option
+from stack.console.option_groups import repeated_option, text_option
 from stack.console.remembered_manager import find_manager
 from stack.console.terminal import one_line, say
 from stack.engine.client import EngineClient
@@ -33,6 +33,10 @@ HOST_TIMEOUT_S: Final = 600.0
 
 _WORKER_VARIABLE = "STACK_WORKER_SUDO_PASSWORD"
 
+user_option = text_option(
+    "--user TEXT",
+    "SSH user for nodes not added with 'stack node add'. Default: from -H or your SSH config.",
+)
 package_option = repeated_option(
     "--package FILE",
     "Stackyard package to install; repeat it for other architectures. Default: a"

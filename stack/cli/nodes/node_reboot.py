@@ -5,11 +5,10 @@ from typing import Final
 
 import click
 
-from stack.cli.nodes.node_hosts import open_fleet
+from stack.cli.nodes.node_hosts import open_fleet, user_option
 from stack.console.command_context import pass_client, print_warnings
 from stack.console.confirmation import confirm, yes_option
 from stack.console.duration_type import seconds_option
-from stack.console.option_groups import text_option
 from stack.console.terminal import say
 from stack.console.volume_jobs import follow_job
 from stack.engine.client import EngineClient
@@ -66,10 +65,7 @@ Examples:
     default=_TIMEOUT_S,
     text="How long to wait for a drain, a host or the services.",
 )
-@text_option(
-    "--user TEXT",
-    "SSH user for nodes not added with 'stack node add'. Default: from -H or your SSH config.",
-)
+@user_option
 @yes_option
 @pass_client
 def reboot(  # noqa: PLR0913

@@ -17,13 +17,13 @@ import msgspec
 from stack.compose.env_file import decode_env_text, read_raw_env_text
 from stack.console.command_context import pass_client, print_warnings
 from stack.console.consent import accept_option
-from stack.console.duration_type import TASKS_TIMEOUT_S, seconds_option
 from stack.console.files import read_bytes
 from stack.console.image_options import IMAGE_OPTIONS, ImageOptions
 from stack.console.option_groups import choice_option, option_group, repeated_option, text_option
 from stack.console.output.deploy_output import Output, output_of
 from stack.console.service_names import find_service
 from stack.console.terminal import say
+from stack.console.wait_options import timeout_option
 from stack.deploy.events import AnyEvent, ObjectEvent, ServiceEvent
 from stack.deploy.images.image_digests import image_of
 from stack.deploy.images.image_pulls import pull_job_image
@@ -98,9 +98,7 @@ _waiting = option_group(
     _Waiting,
     click.option("-d", "--detach", is_flag=True, help="Do not wait for the tasks."),
     click.option("-q", "--quiet", is_flag=True, help="Show no progress, only failures."),
-    seconds_option(
-        "--timeout", "timeout_s", default=TASKS_TIMEOUT_S, text="How long to wait for the tasks."
-    ),
+    timeout_option,
 )
 
 

@@ -14,6 +14,7 @@ import os
 import time
 import zlib
 from collections.abc import Collection, Mapping, Sequence
+from http import HTTPStatus
 
 import msgspec
 from msgspec.structs import replace
@@ -45,7 +46,6 @@ from stack.translate.stack_spec import PathTable, StackSpec, TakeOver
 lazy from stack.check.kept_storage import suits
 lazy from stack.features.registry.packs import has_packs, send_packs  # few deployments need it
 
-_FORBIDDEN = 403
 _NODE_AWAY = 503
 
 
@@ -248,6 +248,6 @@ class _Cluster:
         except EngineError as error:
             if error.status == _NODE_AWAY:
                 raise NodeAway from None
-            if error.status == _FORBIDDEN:  # the node applies its rule all the same
+            if error.status == HTTPStatus.FORBIDDEN:  # the node applies its rule all the same
                 return None
             raise

@@ -16,13 +16,12 @@ from stack.console.compose_options import (
     wait_timeout_option,
     with_time_to_stop,
 )
-from stack.console.duration_type import TASKS_TIMEOUT_S, seconds_option
 from stack.console.option_groups import default_flag
 from stack.console.output.deploy_output import output_of
 from stack.console.project_choice import stack_here
 from stack.console.service_names import find_service
 from stack.console.terminal import show_progress
-from stack.console.wait_options import wait_time_options
+from stack.console.wait_options import timeout_option, wait_time_options
 from stack.deploy.options import WaitOptions
 from stack.deploy.planning.plan import in_order
 from stack.deploy.poller import Poller
@@ -42,9 +41,7 @@ services_argument = click.argument("names", nargs=-1, metavar="[SERVICE]...")
 
 @click.command()
 @services_argument
-@seconds_option(
-    "--timeout", "timeout_s", default=TASKS_TIMEOUT_S, text="How long to wait for the tasks."
-)
+@timeout_option
 @stop_timeout_option
 @renew_option
 @pass_client

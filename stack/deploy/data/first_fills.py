@@ -8,6 +8,7 @@ Such a copy is called a first fill.
 
 import contextlib
 from collections.abc import Callable, Iterator, Sequence
+from http import HTTPStatus
 from itertools import islice
 from typing import Final, NamedTuple
 
@@ -34,9 +35,6 @@ _OVERHEAD_PER_FILE_BYTES: Final = 768
 
 _MOST_PERCENT_UNCONFIRMED: Final = 99
 """The progress stays below 100 until the node has confirmed that the volume is complete."""
-
-_FORBIDDEN: Final = 403
-_SERVER_ERROR: Final = 500
 
 
 class ReadyFill(NamedTuple):
@@ -113,7 +111,7 @@ def send_fill(
         while not (state := client.volume_job(job["ID"]))["IsDone"]:
             poller.sleep(INTERVAL_S)
         if state["Error"]:
-            raise EngineError(_SERVER_ERROR, state["Error"])
+            raise EngineError(HTTPStatus.INTERNAL_SERVER_ERROR, state["Error"])
     notify(FillEvent(**about, percent=100))
 
 
@@ -143,7 +141,7 @@ def _explained(fill: FirstFill) -> Iterator[None]:
         cause = f"{error.filename or fill.source}: {error.strerror}"
         raise ComposeError(f"{start} ({cause}): {way_out}") from None
     except EngineError as error:
-        if error.status != _FORBIDDEN:
+        if error.status != HTTPStatus.FORBIDDEN:
             raise StackError(f"{start}: {error}") from None
         raise ComposeError(
             f"{start}: {error}; if an administrator deploys the stack once, the token's deployments"

@@ -10,6 +10,7 @@ set aside: it is kept under another name.
 
 import contextlib
 from collections.abc import Iterator, Sequence
+from http import HTTPStatus
 from urllib.parse import quote
 
 import msgspec
@@ -20,8 +21,6 @@ from stack.engine_api.path_records import PathRecord
 from stack.engine_api.project_files import shown_path
 from stack.errors import EngineError, StackError
 from stack.translate.stack_spec import StackSpec, TakeOver
-
-_FORBIDDEN = 403
 
 
 def record_former_paths(client: EngineClient, wanted: StackSpec) -> None:
@@ -98,6 +97,6 @@ def _explained(takeover: TakeOver) -> Iterator[None]:
     except EngineError as error:
         path = shown_path(takeover.path)
         text = f"{takeover.place}: {path} cannot take over {takeover.directory}: {error}"
-        if error.status == _FORBIDDEN:
+        if error.status == HTTPStatus.FORBIDDEN:
             text += "; an administrator can make this one deployment"
         raise StackError(text) from None

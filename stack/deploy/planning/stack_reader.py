@@ -2,6 +2,7 @@
 
 import contextlib
 from collections.abc import Collection, Iterable, Iterator
+from http import HTTPStatus
 from typing import NamedTuple
 
 import msgspec
@@ -31,8 +32,6 @@ from stack.errors import EngineError, NotConverged, NotFound, StackError
 from stack.translate.declared_networks import changed_policies
 from stack.translate.object_names import is_predefined, stack_label
 from stack.translate.stack_spec import StackSpec
-
-_FORBIDDEN = 403
 
 
 class _Unusable(NamedTuple):
@@ -177,7 +176,7 @@ def _collecting_unusable(unusable: list[_Unusable], kind: str, name: str) -> Ite
     try:
         yield
     except (MissingObject, EngineError) as error:
-        if isinstance(error, EngineError) and error.status != _FORBIDDEN:
+        if isinstance(error, EngineError) and error.status != HTTPStatus.FORBIDDEN:
             raise
         unusable.append(_Unusable(kind, name, error))
 

@@ -12,7 +12,8 @@ import tarfile
 import zlib
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
-from typing import IO, Final, NamedTuple
+from io import BufferedReader
+from typing import IO, Final, NamedTuple, cast
 
 from stack.engine.payloads import Json
 from stack.engine_api.host_paths import normal_path
@@ -26,8 +27,6 @@ _OF_BUILDER: Final = ("Image", "ArgsEscaped")
 
 _ATTRIBUTES: Final = ("SCHILY.", "LIBARCHIVE.xattr.")
 """Begin the headers of tar that hold extended attributes, such as a program's capabilities."""
-
-_CHUNK_BYTES: Final = 1024 * 1024
 
 
 class _Layer(NamedTuple):
@@ -135,11 +134,11 @@ def _files_of(digest: str, open_blob: OpenBlob) -> dict[str, _File]:
 
 
 def _checksum(file: IO[bytes] | None) -> bytes:
-    checksum = hashlib.sha256()
-    if file is not None:
-        while chunk := file.read(_CHUNK_BYTES):
-            checksum.update(chunk)
-    return checksum.digest()
+    return (
+        b""
+        if file is None
+        else hashlib.file_digest(cast("BufferedReader", file), "sha256").digest()
+    )
 
 
 def _differing_keys(one: Json, other: Json) -> list[str]:
