@@ -3,7 +3,7 @@
 from contextlib import suppress
 
 from stack.console.terminal import say, show_progress
-from stack.deploy.lease import StackLease, author
+from stack.deploy.lease import StackLease
 from stack.deploy.poller import Poller
 from stack.deploy.previews import find_preview
 from stack.engine.client import EngineClient
@@ -22,7 +22,7 @@ def remove_preview(
     poller = Poller()
     if "EndedAt" not in preview:
         lease = StackLease.acquire(
-            client, stack, author(), wait_s=wait_s, poller=poller, report=show_progress
+            client, stack, wait_s=wait_s, poller=poller, report=show_progress
         )
         with lease, suppress(NotFound):  # it has expired meanwhile
             client.remove_preview(stack)

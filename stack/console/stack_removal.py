@@ -45,7 +45,7 @@ def remove_stacks(
             remove_preview(client, stack, previews[stack], timeout_s=timeout_s, wait_s=wait_s)
             continue
         with StackLease.acquire(
-            client, stack, author(), wait_s=wait_s, poller=poller, report=show_progress
+            client, stack, wait_s=wait_s, poller=poller, report=show_progress
         ) as lease:
             if services[stack]:
                 _save_revision(client, stack, lease.token)

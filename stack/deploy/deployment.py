@@ -302,7 +302,6 @@ class Deployment:
         lease = StackLease.acquire(
             self._client,
             self._wanted.name,
-            author(),
             wait_s=self._options.stack.wait_s,
             poller=self._poller,
             report=self._options.report_wait,

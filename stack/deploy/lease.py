@@ -35,10 +35,10 @@ class StackLease:
     force.
     """
 
-    def __init__(self, client: EngineClient, stack: str, holder: str, poller: Poller) -> None:
+    def __init__(self, client: EngineClient, stack: str, poller: Poller) -> None:
         self._client = client
         self._stack = stack
-        self._holder = holder
+        self._holder = author()
         self._poller = poller
         self._renewed = 0.0
         self.token = os.urandom(16).hex()  # chosen here, as the response may be lost
@@ -49,7 +49,6 @@ class StackLease:
         cls,
         client: EngineClient,
         stack: str,
-        holder: str,
         *,
         wait_s: float,
         poller: Poller,
@@ -62,12 +61,12 @@ class StackLease:
         Raises:
             Conflict: another client still holds it after `wait_s` seconds.
         """
-        lease = cls(client, stack, holder, poller)
+        lease = cls(client, stack, poller)
         client.is_patient = True
         started = poller.now()
         while True:
             try:
-                client.lease_stack(stack, holder, LEASE_S, lease.token)
+                client.lease_stack(stack, lease._holder, LEASE_S, lease.token)
                 break
             except Conflict:
                 if poller.now() - started >= wait_s:

@@ -36,8 +36,6 @@ from stack.hosts.package import Packages
 from stack.hosts.ports import CONTROL, VOLUMES, Peer, PortCheck, Ports
 from stack.hosts.steps import apt_step, checked_address, membership, node_of, open_token_port, step
 
-_IMAGES: Final = "/stackyard/images"
-
 _SHOWN_WARNINGS: Final = 10
 """How many warnings of ``stackd install`` are shown; a host must not flood the terminal."""
 
@@ -388,9 +386,8 @@ class Addition:
         name = node_name(manager)
 
         def has_all() -> bool:
-            images = client.request("GET", _IMAGES, {"all": 1})
-            paths = (f"{_IMAGES}/blobs/{image['Digest']}" for image in images)
-            return all(there.request("GET", path, {"whole": 1})["Complete"] for path in paths)
+            images = client.pushed_images(with_paths=True)
+            return all(there.pushed_image(image["Digest"])["Complete"] for image in images)
 
         late = StackError(
             f"{name} is a manager, but still lacks pushed images: see 'journalctl -u stackd' there,"

@@ -35,10 +35,7 @@ class Destination(NamedTuple):
 
     def __str__(self) -> str:
         """As `parse_destination` reads it."""
-        host = f"[{self.host}]" if ":" in self.host else self.host
-        user = f"{self.user}@" if self.user else ""
-        port = f":{self.port}" if self.port else ""
-        return f"{user}{host}{port}"
+        return self.endpoint.url.removeprefix("ssh://")
 
     def is_same_host(self, other: Self) -> bool:
         """Whether both lead to the same host and port, whichever users log in."""

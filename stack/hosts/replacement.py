@@ -18,7 +18,7 @@ from stack.engine.payloads import Node, node_name
 from stack.errors import NotFound, StackError
 from stack.hosts.destination import Destination, remembered_destination
 from stack.hosts.host import Host, HostError
-from stack.hosts.nodes import change_spec, retry_conflicts
+from stack.hosts.nodes import change_cluster_label, change_spec, retry_conflicts
 from stack.hosts.succession import LABEL_PREFIX, Succession, unfinished_successions
 
 _REGISTRATION_S: Final = 120
@@ -87,7 +87,8 @@ def retire(client: EngineClient, succession: Succession, timeout_s: float) -> No
 
     with contextlib.suppress(NotFound):  # an earlier run has removed it
         check_down(client.node(node_id))
-    _store(client, node_id, succession)
+    stored = msgspec.json.encode(succession).decode()
+    change_cluster_label(client, LABEL_PREFIX + node_id, lambda _: stored)
     with contextlib.suppress(NotFound):
         late = StackError(f"{succession.name} is still a manager: see 'stack cluster doctor'")
         Poller().wait_until(is_worker, lambda: late, timeout_s)
@@ -108,7 +109,7 @@ def hand_over(client: EngineClient, succession: Succession, successor_id: str) -
 
 def forget(client: EngineClient, succession: Succession) -> None:
     """Delete the stored succession."""
-    _store(client, succession.node_id, None)
+    change_cluster_label(client, LABEL_PREFIX + succession.node_id, lambda _: "")
 
 
 def settled_nodes(client: EngineClient) -> list[Node]:
@@ -123,16 +124,3 @@ def settled_nodes(client: EngineClient) -> list[Node]:
         _REGISTRATION_S,
     )
     return client.nodes()
-
-
-def _store(client: EngineClient, node_id: str, succession: Succession | None) -> None:
-    def update() -> None:
-        cluster = client.cluster()
-        labels = dict(cluster["Spec"].get("Labels") or {})
-        if succession is None:
-            labels.pop(LABEL_PREFIX + node_id, None)
-        else:
-            labels[LABEL_PREFIX + node_id] = msgspec.json.encode(succession).decode()
-        client.update_cluster(cluster["Version"]["Index"], {**cluster["Spec"], "Labels": labels})
-
-    retry_conflicts(update, "the cluster")

@@ -234,7 +234,7 @@ def rollback(
     with (
         output.showing_errors(client),
         StackLease.acquire(
-            client, stack, author(), wait_s=wait_s, poller=poller, report=show_progress
+            client, stack, wait_s=wait_s, poller=poller, report=show_progress
         ) as lease,
         contextlib.ExitStack() as afterwards,
     ):

@@ -25,7 +25,7 @@ from stack.console.stack_or_services import named_services
 from stack.console.stack_removal import remove_only_previews, remove_stacks
 from stack.console.terminal import say, show_progress
 from stack.console.wait_options import wait_lock_option
-from stack.deploy.lease import StackLease, author
+from stack.deploy.lease import StackLease
 from stack.deploy.poller import Poller
 from stack.deploy.previews import find_preview
 from stack.deploy.stopping.service_removal import remove_services
@@ -250,7 +250,7 @@ def _remove_services(
 ) -> None:
     """Remove services under the stack's lock; another client may have started them before that."""
     with StackLease.acquire(
-        client, stack, author(), wait_s=times.wait_s, poller=Poller(), report=show_progress
+        client, stack, wait_s=times.wait_s, poller=Poller(), report=show_progress
     ) as lease:
         present = [client.service(one["ID"]) for one in services]
         started = [one for one in present if must_be_stopped and not is_stopped(one["Spec"])]

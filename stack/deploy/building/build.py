@@ -34,10 +34,8 @@ UNKNOWN_DIGEST: Final = "sha256:" + "0" * 64
 """No blob has this digest, so asking for it only shows whether the server would take a push."""
 
 
-def build_images(
-    builds: Sequence[Build], engine: Endpoint, notify: Callable[[str], None]
-) -> list[str]:
-    """Build images; returns their names.
+def build_images(builds: Sequence[Build], engine: Endpoint, notify: Callable[[str], None]) -> None:
+    """Build images.
 
     The output of Docker's client goes to standard error.
 
@@ -45,7 +43,7 @@ def build_images(
         StackError: a build failed.
     """
     if not builds:
-        return []
+        return
     for build in builds:
         check_files(build)
     has_buildx = _has_buildx(builds[0], engine)
@@ -60,7 +58,6 @@ def build_images(
         for problem in _not_applied(build, has_buildx=has_buildx):
             notify(f"warning: services.{build.service}.build: {problem}")
         _build(with_piped_secrets(build), engine, has_buildx=has_buildx)
-    return [build.image for build in builds]
 
 
 def describe_builder(build: Build, engine: Endpoint) -> str | None:

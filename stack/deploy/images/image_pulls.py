@@ -58,17 +58,13 @@ def pull_job_images(client: EngineClient, stack: str, waiting: WaitOptions, noti
     """Have the images of cron jobs pulled now: their login may expire before the first run."""
     until_s = time.monotonic() + (0 if waiting.is_detached else waiting.timeout_s)
     for job in filter(is_scheduled, client.stack_services(stack)):
-        _pull_job_image(client, job, until_s, notify)
+        pull_job_image(client, job, until_s - time.monotonic(), notify)
 
 
 def pull_job_image(client: EngineClient, job: Service, wait_s: float, notify: Notify) -> None:
-    """Like `pull_job_images`, for one cron job that was changed outside of a deployment."""
-    _pull_job_image(client, job, time.monotonic() + wait_s, notify)
-
-
-def _pull_job_image(client: EngineClient, job: Service, until_s: float, notify: Notify) -> None:
+    """Like `pull_job_images`, for one cron job, such as one changed outside of a deployment."""
     name = job["Spec"]["Name"]
-    for node, why in _pull_and_wait(client, job["ID"], until_s).items():
+    for node, why in _pull_and_wait(client, job["ID"], time.monotonic() + wait_s).items():
         notify(WarningEvent(message=f"{name}: its image may be missing on {node}: {why}"))
 
 

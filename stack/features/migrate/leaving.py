@@ -89,8 +89,7 @@ def wait_for_images(client: EngineClient, successor: Destination, timeout_s: flo
     with EngineClient(successor.endpoint) as other:
 
         def has_all() -> bool:
-            routes = (f"/stackyard/images/blobs/{digest}" for digest in digests)
-            return all(other.request("GET", one, {"whole": "1"})["Complete"] for one in routes)
+            return all(other.pushed_image(digest)["Complete"] for digest in digests)
 
         late = StackError(f"{successor} is still copying the images: run the command again")
         Poller().wait_until(has_all, lambda: late, timeout_s)

@@ -8,7 +8,7 @@ import contextlib
 from collections.abc import Iterator, Sequence
 
 from stack.console.terminal import say
-from stack.deploy.lease import StackLease, author
+from stack.deploy.lease import StackLease
 from stack.deploy.poller import Poller
 from stack.deploy.stopping.removal import remove_stack
 from stack.engine.client import EngineClient
@@ -112,7 +112,7 @@ def _prepare(
 
 
 def _lease(client: EngineClient, record: Record, timeout_s: float) -> StackLease:
-    return StackLease.acquire(client, record.project, author(), wait_s=timeout_s, poller=Poller())
+    return StackLease.acquire(client, record.project, wait_s=timeout_s, poller=Poller())
 
 
 def _obstacles(client: EngineClient, engine: Connection, record: Record) -> Iterator[str]:

@@ -96,9 +96,8 @@ def _wait(client: EngineClient, stack: str, timeout_s: float) -> None:
     waiting = WaitOptions(timeout_s, stable_s=0.0)
     try:
         converge(client, service_ids, waiting, Output().show)
-    except (
-        StackError
-    ) as error:  # it may not have worked before either, and the cluster keeps trying
+    except StackError as error:
+        # It may not have worked before either, and the cluster keeps trying.
         print_warnings([f"{stack} is started, but {error}"])
 
 

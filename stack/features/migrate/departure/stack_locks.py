@@ -30,9 +30,7 @@ def locked_stacks(client: EngineClient, stacks: Iterable[str], wait_s: float) ->
         renewal.start()
         try:
             for stack, own in clients.items():
-                lease = StackLease.acquire(
-                    own, stack, author(), wait_s=wait_s, poller=Poller(), report=say
-                )
+                lease = StackLease.acquire(own, stack, wait_s=wait_s, poller=Poller(), report=say)
                 tokens[stack] = held.enter_context(lease).token
             yield clients
         finally:

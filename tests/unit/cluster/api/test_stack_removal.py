@@ -63,7 +63,7 @@ class Cluster(HeaderClient):
         def run() -> None:
             with (
                 Client.at(f"unix://{self.socket}") as client,
-                StackLease.acquire(client, "shop", "me", wait_s=0, poller=Poller()),
+                StackLease.acquire(client, "shop", wait_s=0, poller=Poller()),
             ):
                 say = self.lines.append
                 remove_stack(client, "shop", timeout_s=9, report=say)

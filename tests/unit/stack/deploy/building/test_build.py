@@ -35,7 +35,7 @@ def test_a_build_uses_the_local_engine(tmp_path: Path, monkeypatch: pytest.Monke
         dockerfile="Dockerfile",
         environment=of_project,
     )
-    assert build_images([build], Endpoint("unix", "/run/docker.sock"), print) == ["shop-web"]
+    build_images([build], Endpoint("unix", "/run/docker.sock"), print)
     given = dict(line.split("=", 1) for line in (tmp_path / "buildx").read_text().splitlines())
     assert given["TOKEN"] == "of .env"
     assert {name: given.get(name) for name in of_cluster} == {
