@@ -33,7 +33,7 @@ from stack.engine_api.packs import PACKS_LABEL
 from stack.engine_api.project_files import Archive, pack_archive
 from stack.errors import ComposeError, EngineError, NotFound
 from stack.project_files.cluster import NodeAway
-from stack.project_files.content import Packed, Written
+from stack.project_files.content import Written
 from stack.project_files.decision import UNTRUSTED_LINK, decide
 from stack.project_files.disk import ProjectDisk
 from stack.project_files.facts import Facts, Node, facts_of
@@ -62,14 +62,16 @@ def stack_with_paths(
     layout = laid_out(loaded, client, is_remote=is_remote)
     compose = mounted(layout)
     _report(layout, strict=strict)
-    send_packs = functools.partial(_send_packs, client, compose.name, layout.packs)
+    send = None
+    if layout.packs:
+        send = functools.partial(send_packs, client, compose.name, layout.packs)
     return replace(
         translated(replace(loaded, compose=compose)),
         created_paths=frozenset(layout.created),
         first_fills=tuple(layout.first_fills),
         take_overs=_take_overs(layout),
         path_table=_table(layout),
-        send_packs=send_packs if layout.packs else None,
+        send_packs=send,
         seen_storage=layout.facts.mounted,
         withheld=layout.withheld,
     )
@@ -151,10 +153,6 @@ def _take_overs(layout: Layout) -> tuple[TakeOver, ...]:
 def _table(layout: Layout) -> PathTable:
     before = tuple(sorted(layout.records.values(), key=lambda one: one.path))
     return PathTable(stored=layout.facts.records, before=before, after=new_records(layout))
-
-
-def _send_packs(client: EngineClient, stack: str, packs: Sequence[Packed]) -> None:
-    send_packs(client, stack, packs)
 
 
 def _facts(client: EngineClient, stack: str) -> Facts:

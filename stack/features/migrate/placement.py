@@ -10,7 +10,8 @@ import msgspec
 
 from stack.check.kept_storage import suits
 from stack.deploy.lease import author
-from stack.engine.client import EngineClient, repeated_if_changed
+from stack.deploy.stopping.service_stops import change_service
+from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Node, node_name
 from stack.errors import StackError
 from stack.features.migrate.facts import Facts
@@ -56,18 +57,14 @@ def held_on(wanted: StackSpec, services: set[str], node_id: str) -> StackSpec:
 def release(client: EngineClient, stack: str, node_id: str) -> None:
     """Remove the constraints of `held_on`, and record the result as a revision."""
 
-    @repeated_if_changed
-    def remove_constraint(service_id: str) -> None:
-        service = client.service(service_id)
-        spec = service["Spec"]
+    def remove_constraint(spec: Json) -> None:
         others = [one for one in _constraints(spec) if one != _constraint(node_id)]
         spec["TaskTemplate"]["Placement"]["Constraints"] = others
-        client.update_service(service_id, service["Version"]["Index"], spec)
 
     services = client.stack_services(stack)
     held = [one["ID"] for one in services if _constraint(node_id) in _constraints(one["Spec"])]
     for service_id in held:
-        remove_constraint(service_id)
+        change_service(client, service_id, remove_constraint)
     if held:
         client.deploy_stack(stack, {"Author": author(), "Message": "migrated from Compose"})
 

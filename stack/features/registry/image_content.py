@@ -134,11 +134,9 @@ def _files_of(digest: str, open_blob: OpenBlob) -> dict[str, _File]:
 
 
 def _checksum(file: IO[bytes] | None) -> bytes:
-    return (
-        b""
-        if file is None
-        else hashlib.file_digest(cast("BufferedReader", file), "sha256").digest()
-    )
+    if file is None:
+        return b""
+    return hashlib.file_digest(cast("BufferedReader", file), "sha256").digest()
 
 
 def _differing_keys(one: Json, other: Json) -> list[str]:
