@@ -6,7 +6,7 @@ import sys
 import click
 import msgspec
 
-from stack.console.option_groups import default_flag, option_group, repeated_option, text_option
+from stack.console.option_groups import option_group, repeated_option, text_option
 from stack.errors import UsageError
 
 
@@ -18,6 +18,7 @@ class Process(msgspec.Struct, frozen=True):
     user: str
     workdir: str
     no_tty: bool
+    interactive: bool
     tty: bool
 
     def __post_init__(self) -> None:
@@ -50,6 +51,6 @@ process_options = option_group(
     text_option("-u, --user USER[:GROUP]", "Run as this user."),
     text_option("-w, --workdir PATH", "Run in this directory."),
     click.option("-T", "--no-tty", "--no-TTY", is_flag=True, help="Do not allocate a terminal."),
-    default_flag("-i, --interactive", "stdin is always connected"),
+    click.option("-i", "--interactive", is_flag=True, help="Ignored: stdin is always connected."),
     click.option("-t", "--tty", is_flag=True, help="Allocate a terminal even in a script or pipe."),
 )
