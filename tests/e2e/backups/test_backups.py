@@ -121,6 +121,7 @@ def test_a_ruined_volume_goes_back_to_yesterday(cluster: Cluster, soak: BackupSo
     assert (data / "rows").read_text() == "in no backup"
 
 
+@pytest.mark.variant(of="test_a_restore_has_each_write_up_to_one_moment")
 def test_a_large_file_is_stored_by_its_changes_and_every_reader_gets_it_whole(
     cluster: Cluster, soak: BackupSoak
 ) -> None:
@@ -241,6 +242,7 @@ def test_backups_go_only_where_every_service_of_the_volume_may_run(
     cluster.stack("backup", "rm", "--yes", "kept_rows")
 
 
+@pytest.mark.variant(of="test_hanging_dumps_of_a_token_stop_no_other_backup")
 def test_hanging_commands_delay_no_other_stack_and_end_with_a_deployment(
     cluster: Cluster, soak: BackupSoak
 ) -> None:
