@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+import pytest
+
 from tests.e2e.images.private_registry import image, image_of, registry
 from tests.support.newer_postgres import NEW_POSTGRES, OLD_POSTGRES, add_newer_postgres
 from tools.lab.cluster import MANAGER, Cluster, wait_for
@@ -13,6 +15,7 @@ from tools.workloads.registry import Registry
 __all__ = ["registry"]
 
 
+@pytest.mark.variant(of="test_only_a_pull_upgrades_a_database")
 def test_only_a_pull_gives_a_database_the_image_to_which_its_tag_has_moved(
     cluster: Cluster, registry: Registry, tmp_path: Path
 ) -> None:

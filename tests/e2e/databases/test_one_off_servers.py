@@ -1,5 +1,7 @@
 """`stack run` starts no second PostgreSQL on the files of a running one, and hides no volume."""
 
+import pytest
+
 from tools.lab.cluster import Cluster
 from tools.workloads.checkouts import Checkout
 from tools.workloads.deploying_machines import manager
@@ -8,6 +10,7 @@ from tools.workloads.real_databases import PGDATA, add_rows, postgres, rows
 SINGLE_USER = "echo 'insert into items default values' | stack run -T db postgres --single app"
 
 
+@pytest.mark.variant(of="test_after_a_trial_from_a_laptop_the_server_is_asked_which_data_counts")
 def test_a_run_is_refused_as_a_deployment_is(cluster: Cluster) -> None:
     cluster.load_images("guestbook")
     db = postgres(f"data:{PGDATA}")

@@ -308,6 +308,7 @@ def test_the_volume_can_be_chosen_instead_and_the_directory_stays(cluster: Clust
         assert second.type("cat data/*") == "outdated"
 
 
+@pytest.mark.variant(of="test_a_laptop_converts_bind_mounts_in_place")
 def test_a_second_attempt_to_take_a_directory_over_has_what_was_written_after_the_first(
     cluster: Cluster,
 ) -> None:

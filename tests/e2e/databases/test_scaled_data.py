@@ -1,11 +1,14 @@
 """Replicas see the same files without any option, and PostgreSQL gets no second replica on them."""
 
+import pytest
+
 from tools.lab.cluster import Cluster, lean
 from tools.workloads.checkouts import AT_ONCE, Checkout
 from tools.workloads.deploying_machines import manager
 from tools.workloads.real_databases import PGDATA, add_rows, postgres, rows
 
 
+@pytest.mark.variant(of="test_a_database_is_not_scaled_on_its_files")
 def test_a_database_keeps_one_server_and_uploads_reach_all_replicas(cluster: Cluster) -> None:
     cluster.load_images("guestbook")
     db = postgres(f"data:{PGDATA}")

@@ -6,6 +6,8 @@ compares those, and waits long enough for alerts. `test_first_starts.py` has slo
 
 from pathlib import Path
 
+import pytest
+
 from tools.lab.cluster import WORKERS, Cluster
 from tools.visitors import events, rules, table
 from tools.visitors.comparison import Case, compare
@@ -20,6 +22,9 @@ CASES = (
 )
 
 
+@pytest.mark.variant(
+    of="test_a_backend_that_has_listened_is_awaited_through_any_number_of_deaf_releases"
+)
 def test_neither_a_peak_nor_a_release_that_never_listens_fails_a_request(
     cluster: Cluster, tmp_path: Path
 ) -> None:
