@@ -133,6 +133,7 @@ services:
 """
 
 
+@pytest.mark.variant(of="test_an_image_is_built_for_the_nodes_that_may_run_it")
 def test_images_are_built_for_nodes_of_another_architecture(laptop: Laptop, tmp_path: Path) -> None:
     """All engines of the lab have one architecture, so only the list of nodes is made up."""
     if "linux/s390x" in laptop.run("docker", "buildx", "inspect"):

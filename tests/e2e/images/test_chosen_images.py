@@ -63,6 +63,7 @@ def test_a_rollback_by_the_cluster_counts_although_no_client_sees_it(
     assert project.running_code() == "good"
 
 
+@pytest.mark.variant(of="test_a_build_for_run_is_taken_only_by_later_runs_of_its_stack")
 def test_an_experiment_on_the_manager_is_not_deployed(cluster: Cluster, tmp_path: Path) -> None:
     """There a deployment also finds the images of the engine that has built them."""
     import_small(cluster.lab, MANAGER)
@@ -76,6 +77,7 @@ def test_an_experiment_on_the_manager_is_not_deployed(cluster: Cluster, tmp_path
     assert project.running_code() == "release"
 
 
+@pytest.mark.variant(of="test_a_token_gets_an_administrators_image_once_its_stack_has_had_it")
 def test_a_pipeline_is_told_how_to_use_an_administrators_image(cluster: Cluster) -> None:
     import_small(cluster.lab, MANAGER)
     cluster.lab.enter(MANAGER, "docker", "tag", SMALL, "tools/box:1")

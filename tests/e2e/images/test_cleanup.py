@@ -110,7 +110,7 @@ def test_a_pull_gets_the_room_of_old_images_but_not_of_those_of_users(tight, reg
     assert tight.inspect(container)["Image"] == ids["d"]
 
 
-@pytest.mark.variant(of="test_a_filling_disk_costs_no_task_and_a_prune_frees_it")
+@pytest.mark.variant(of="test_a_prune_frees_the_layers_when_no_record_can_be_written")
 def test_without_cleanups_a_full_manager_warns_starts_and_prunes_at_once(tight, registry):  # noqa: F811
     unneeded = leave_unneeded_image(tight, registry)
     tight.stack("image", "prune", "--automatic", "off")

@@ -155,6 +155,7 @@ def test_a_rebuild_that_differs_is_named_and_the_advice_keeps_the_database(
     assert "'wbe' is no enabled service with `build:`: choose among web, db" in refusal
 
 
+@VARIANT
 def test_stack_build_and_a_plan_keep_a_service_with_data_in_its_images_volume(
     cluster: Cluster, tmp_path: Path
 ) -> None:

@@ -291,6 +291,7 @@ def with_login(cluster: Cluster, *words: str) -> str:
     return cluster.stack(*words, "--with-registry-auth", "--stable", "0", env=env).stderr
 
 
+@pytest.mark.variant(of="test_a_rollback_keeps_the_newer_login_of_a_registry")
 def test_a_rollback_pulls_with_the_newest_login(cluster: Cluster, registry: Registry) -> None:
     for host in HOSTS:  # three revisions, each with its own login and a node that has not pulled
         registry.change_password()
@@ -335,6 +336,7 @@ def test_a_cron_job_outlasts_its_login_and_the_health_check_of_its_image(
     )
 
 
+@pytest.mark.variant(of="test_a_script_ships_only_what_it_asks_for")
 def test_a_moved_tag_restarts_only_what_its_pull_policy_allows(
     cluster: Cluster, registry: Registry
 ) -> None:

@@ -54,6 +54,7 @@ def import_large(cluster: Cluster, name: str, directory: Path) -> None:
     file.unlink()
 
 
+@pytest.mark.variant(of="test_a_newer_image_that_does_not_fit_fails_one_task")
 def test_a_filling_disk_costs_no_task_and_a_prune_frees_it(
     tight: Cluster,
     registry: Registry,  # noqa: F811 - the fixture
@@ -103,6 +104,7 @@ def test_a_filling_disk_costs_no_task_and_a_prune_frees_it(
     cluster.wait_running("new_web", 1)
 
 
+@pytest.mark.variant(of="test_other_options_are_refused_with_nodes_and_values")
 def test_other_options_and_a_second_writer_are_refused_or_said(cluster: Cluster) -> None:
     def deploy(options: dict[str, Any], *flags: str, code: int = 0) -> str:
         web = {**lean(placement=THERE), "volumes": ["files:/files"]}
