@@ -2,6 +2,8 @@
 
 from typing import Any
 
+import pytest
+
 from stack.engine_api.anonymous_volumes import anonymous_name
 from tools.lab.cluster import Cluster, lean, wait_for
 from tools.workloads.checkouts import AT_ONCE, Checkout, on
@@ -86,6 +88,7 @@ def test_a_token_discards_the_data_with_each_command_that_has_the_option(cluster
         wait_for("all volumes to go", lambda: not volumes(cluster))
 
 
+@pytest.mark.variant(of="test_a_drain_through_the_api_takes_the_last_write_along")
 def test_a_drain_by_any_client_takes_the_rows_along_and_a_first_write_at_the_stop(
     cluster: Cluster,
 ) -> None:
@@ -125,6 +128,7 @@ def test_a_drain_by_any_client_takes_the_rows_along_and_a_first_write_at_the_sto
         project.type("stack down -v --yes")
 
 
+@pytest.mark.variant(of="test_a_global_service_is_replaced_stop_first_where_it_has_written")
 def test_a_global_service_keeps_its_data_through_a_power_cut_and_an_update(
     cluster: Cluster,
 ) -> None:

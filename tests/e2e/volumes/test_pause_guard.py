@@ -53,6 +53,7 @@ class App:
         return any("task unhealthy" in line and self.container.task in line for line in log)
 
 
+@pytest.mark.variant(of="test_checks_that_a_freeze_has_failed_do_not_count")
 def test_commands_wait_for_a_pause_and_only_a_real_failure_is_unhealthy(
     cluster: Cluster, tmp_path: Path
 ) -> None:

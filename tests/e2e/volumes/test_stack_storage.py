@@ -83,6 +83,7 @@ def test_dockers_client_starts_no_second_server_on_the_same_files(cluster: Clust
     assert starts(cluster, "pg") == ["db", "pg"]
 
 
+@pytest.mark.variant(of="test_a_renamed_service_stops_before_its_successor_starts")
 def test_a_database_on_a_bind_mount_is_renamed_and_comes_back_if_that_fails(
     cluster: Cluster,
 ) -> None:
@@ -102,6 +103,7 @@ def test_a_database_on_a_bind_mount_is_renamed_and_comes_back_if_that_fails(
     assert "beside" not in Path(path, "starts").read_text()
 
 
+@pytest.mark.variant(of="test_data_outlasts_every_command_but_down_with_its_option")
 def test_a_deployment_keeps_an_anonymous_volume_without_a_warning(cluster: Cluster) -> None:
     def edition(name: str) -> dict[str, Any]:
         service = lean(update_config={"monitor": "100ms"})

@@ -29,6 +29,7 @@ def checkout(cluster: Cluster, tmp_path: Path) -> Iterator[Path]:
         yield tmp_path
 
 
+@pytest.mark.variant(of="test_a_first_deployment_places_the_group_with_all_its_constraints")
 def test_services_find_each_others_files_and_keep_their_own_through_updates(
     cluster: Cluster, checkout: Path
 ) -> None:

@@ -5,6 +5,8 @@ import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import pytest
+
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tools.lab.cluster import HOSTS, WORKERS, Cluster, lean, wait_for
 from tools.soak.volume_moves import VOLUME, MoveSoak, query
@@ -127,6 +129,7 @@ def test_volumes_of_services_are_saved_in_one_pause_and_leave_a_drained_node_tog
         cluster.docker("node", "update", "--availability", "active", node)
 
 
+@pytest.mark.variant(of="test_huge_labels_and_options_are_left_out_and_others_stay")
 def test_huge_labels_of_one_stack_do_not_hide_the_volume_of_another(cluster: Cluster) -> None:
     *others, home = HOSTS
     labels = {NAMESPACE_LABEL: "pr", "huge": "x" * 900_000}
