@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+import pytest
+
 from tools.lab.cluster import MANAGER, WORKERS, Cluster, lean, wait_for
 from tools.workloads.checkouts import Checkout, Json, bind
 from tools.workloads.deploying_machines import laptop, manager
@@ -42,6 +44,7 @@ def test_a_bind_mount_that_no_node_has_taken_becomes_a_volume(cluster: Cluster) 
         assert len(machine.containers("never")) == 1
 
 
+@pytest.mark.variant(of="test_tasks_use_the_nodes_that_have_their_absolute_paths")
 def test_services_start_on_the_only_node_that_has_their_absolute_paths(
     cluster: Cluster, tmp_path: Path
 ) -> None:
@@ -59,6 +62,7 @@ def test_services_start_on_the_only_node_that_has_their_absolute_paths(
         assert [one.host for one in machine.containers("absolute")] == [chosen] * len(services)
 
 
+@pytest.mark.variant(of="test_a_path_in_the_home_directory_has_one_name_for_all_users")
 def test_a_path_in_the_home_directory_of_a_laptop_becomes_a_volume(cluster: Cluster) -> None:
     with laptop(cluster) as machine:
         machine.variables = {**machine.variables, "HOME": str(machine.directory)}

@@ -9,6 +9,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import pytest
+
 from tools.lab.cluster import MANAGER, Cluster, idle, wait_for
 from tools.workloads.deploying_machines import Machine, laptop
 
@@ -81,6 +83,7 @@ def test_a_token_deploys_edits_and_rolls_back_a_large_clone(cluster: Cluster) ->
         assert output_of(cluster, "shop_app", code) == [model, "-", "first"]
 
 
+@pytest.mark.variant(of="test_a_database_and_a_large_file_arrive_after_a_killed_deployment")
 def test_a_token_fills_a_volume_with_a_database_once(cluster: Cluster) -> None:
     services = {"db": {**idle(), "volumes": ["./data:/data"]}}
     with with_token(cluster) as machine:

@@ -1,10 +1,13 @@
 """Tasks stay with the newest data of a project's path, also when they are scaled or rolled back."""
 
+import pytest
+
 from tools.lab.cluster import MANAGER, WORKERS, Cluster, lean, wait_for
 from tools.workloads.checkouts import Checkout, bind
 from tools.workloads.deploying_machines import laptop, manager
 
 
+@pytest.mark.variant(of="test_replicas_share_the_volume_of_a_path_and_one_task_is_its_only_writer")
 def test_replicas_that_are_added_later_see_the_files_of_the_first(cluster: Cluster) -> None:
     with laptop(cluster) as machine:
         project = Checkout(machine, "scaled")

@@ -5,6 +5,8 @@ import re
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from stack.engine_api.host_paths import DIRECTORY_LABEL
 from stack.engine_api.volume_markers import OUTDATED_FILES, OUTDATED_NOTE
 from tools.lab.cluster import MANAGER, Cluster, lean, wait_for
@@ -116,6 +118,7 @@ def test_a_directory_is_a_volume_like_any_other_and_is_marked_when_its_data_leav
         cluster.stack("backup", "rm", "--yes", VOLUME)
 
 
+@pytest.mark.variant(of="test_a_directory_on_a_disk_of_its_own_is_waited_for_after_a_reboot")
 def test_a_load_and_a_removal_keep_the_directory_and_a_missing_one_starts_nothing(
     cluster: Cluster, tmp_path: Path
 ) -> None:
@@ -154,6 +157,7 @@ def test_a_load_and_a_removal_keep_the_directory_and_a_missing_one_starts_nothin
         assert not machine.objects("kept")
 
 
+@pytest.mark.variant(of="test_data_on_another_node_is_refused_or_left_to_be_set_aside")
 def test_data_on_another_node_is_set_aside_only_when_the_user_chooses_the_directory(
     cluster: Cluster,
 ) -> None:
@@ -180,6 +184,7 @@ def test_data_on_another_node_is_set_aside_only_when_the_user_chooses_the_direct
         server.remove(project, "kept")
 
 
+@pytest.mark.variant(of="test_an_empty_volume_makes_way_unless_a_task_writes_before_it_has_stopped")
 def test_an_empty_volume_makes_way_under_its_task_and_an_anonymous_one_moves_along(
     cluster: Cluster,
 ) -> None:
@@ -290,6 +295,7 @@ def test_a_directory_on_a_disk_of_its_own_is_waited_for_after_a_reboot(
     lab.enter(2, "umount", str(data))
 
 
+@pytest.mark.variant(of="test_files_are_put_away_and_brought_back_through_a_death_at_each_change")
 def test_a_restore_without_the_node_sets_the_directorys_files_aside_until_its_undo(
     cluster: Cluster, tmp_path: Path
 ) -> None:
