@@ -126,6 +126,7 @@ secrets:
 """
 
 
+@pytest.mark.variant(of="test_files_that_are_named_for_previews_replace_them")
 def test_the_manuals_second_file_gives_a_preview_its_own_credentials(
     cluster: Cluster, tmp_path: Path
 ) -> None:
