@@ -5,6 +5,8 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
+import pytest
+
 from tests.e2e.networks.name_lookups import ASK, eventually, python, resolve
 from tests.e2e.networks.plain_containers import address, create, run
 from tools.lab.cluster import MANAGER, WORKERS, Cluster, Container, idle
@@ -35,6 +37,7 @@ def line_in_resolv_conf(cluster: Cluster, host: int, line: str) -> Iterator[None
         cluster.lab.enter(host, *write, before)
 
 
+@pytest.mark.variant(of="test_with_ndots_a_container_gets_our_search_domain_first")
 def test_names_resolve_with_any_ndots(cluster: Cluster) -> None:
     def asking(ndots: int) -> dict[str, Any]:
         return {**idle(), "dns_opt": [f"ndots:{ndots}"], "dns_search": ["far.example"]}
@@ -48,6 +51,9 @@ def test_names_resolve_with_any_ndots(cluster: Cluster) -> None:
         assert not is_known(cluster, client, "nobody")
 
 
+@pytest.mark.variant(
+    of="test_ndots_of_the_host_adds_the_search_domain_unless_a_container_has_options"
+)
 def test_names_resolve_although_the_host_sets_ndots(cluster: Cluster) -> None:
     create(cluster, "yard", "--attachable")
     with line_in_resolv_conf(cluster, 1, "search far.example\noptions ndots:5"):

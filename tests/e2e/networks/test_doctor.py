@@ -112,12 +112,14 @@ def test_a_node_that_probes_after_the_others_is_not_tested(cluster: Cluster) -> 
         waking.join()
 
 
+@pytest.mark.variant(of="test_the_doctor_names_a_pair_whose_path_is_too_small_and_its_remedy_helps")
 def test_a_small_mtu_is_found(cluster: Cluster) -> None:
     with mtu(cluster, 2, 1400):
         found = findings(cluster, code=1)
     assert found == {("error", "mtu", "h1"), ("error", "mtu", "h2")}  # and h2, and h3
 
 
+@pytest.mark.variant(of="test_problems_of_a_firewall_are_found")
 def test_open_and_blocking_firewalls_are_found(cluster: Cluster) -> None:
     cluster.lab.enter(2, "iptables", "-P", "FORWARD", "ACCEPT")
     cluster.lab.enter(3, "nft", STRICT_FIREWALLD)
@@ -146,6 +148,7 @@ def test_a_network_process_is_noted_after_it_was_killed_but_not_after_a_stop(
         cluster.lab.start_netd(2)
 
 
+@pytest.mark.variant(of="test_the_fix_for_a_node_that_is_down_depends_on_the_reason")
 def test_nodes_without_network_process_or_engine_are_found(cluster: Cluster) -> None:
     cluster.lab.kill_netd(2)
     try:
@@ -211,6 +214,7 @@ def test_counters_of_a_network_come_from_all_its_nodes(cluster: Cluster) -> None
     assert not after["h1"]["Ports"]
 
 
+@pytest.mark.variant(of="test_counters_are_listed_by_node_and_missing_nodes_are_named")
 def test_a_node_without_counters_is_named(cluster: Cluster) -> None:
     cluster.deploy("shop", {"web": server(f"8080:{PORT}", replicas=1)})
     cluster.wait_running("shop_web", 1)

@@ -201,6 +201,9 @@ def test_no_canary_is_found_during_a_start_an_update_a_rotation_a_killed_netd_an
     assert not has_wireguard(cluster, 1)
 
 
+@pytest.mark.variant(
+    of="test_no_canary_is_found_during_a_start_an_update_a_rotation_a_killed_netd_and_a_nodes_return"
+)
 def test_no_canary_is_found_in_a_cluster_that_dockers_client_has_formed(
     no_cluster: Cluster,
 ) -> None:
@@ -216,6 +219,7 @@ def test_no_canary_is_found_in_a_cluster_that_dockers_client_has_formed(
     assert heard.encrypted
 
 
+@pytest.mark.variant(of="test_nodes_that_cannot_encrypt_are_named_with_the_reason")
 def test_a_node_without_wireguard_gets_no_task_of_an_encrypted_network(cluster: Cluster) -> None:
     services = {"web": chatter("web", "10.61.1", placement={"constraints": ["node.hostname==h3"]})}
     networks = {"default": network("10.61.1", is_encrypted=True)}

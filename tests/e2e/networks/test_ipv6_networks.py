@@ -99,6 +99,7 @@ def test_a_network_without_ipv4_has_names_and_carries_ipv6_only(six: Cluster) ->
             assert "eth" not in six.enter(client, "ip", "-4", "-o", "address").stdout
 
 
+@pytest.mark.variant(of="test_a_named_address_passes_to_the_next_task_when_the_last_has_ended")
 def test_a_named_ipv6_address_moves_with_its_task(six: Cluster) -> None:
     for host in (2, 3):
         deploy(six, host)

@@ -77,6 +77,7 @@ def test_no_name_resolves_through_ingress(cluster: Cluster, host: int) -> None:
     eventually("the tasks' networks", [], partial(ingress_parts, cluster, host))
 
 
+@pytest.mark.variant(of="test_no_name_resolves_through_ingress[1]")
 def test_a_host_name_that_a_preview_inherits_with_its_data_stays_apart(cluster: Cluster) -> None:
     import_small(cluster.lab, 2)
 
@@ -121,6 +122,7 @@ def test_the_network_of_a_task_that_was_removed_meanwhile_is_swept(cluster: Clus
 
 
 @pytest.mark.parametrize("host", [1, 2])  # they have different engines
+@pytest.mark.variant(of="test_names_of_containers_prefer_the_own_stack")
 def test_names_prefer_the_own_stack_in_shared_networks(cluster: Cluster, host: int) -> None:
     import_small(cluster.lab, host, 3)
     cluster.api("POST", "/networks/create", {"Name": "common", "Driver": "overlay"})

@@ -7,13 +7,17 @@ from tests.support.host_name_server import WHO, ask, interfaces, look_up, server
 from tools.lab.cluster import HOSTS, wait_for
 from tools.support.small_image import import_small
 
+SECOND_ENGINE = pytest.mark.variant(
+    of="test_a_server_on_its_host_name_is_reached_by_peers_and_visitors[1]"
+)
+
 
 @pytest.fixture(autouse=True)
 def _image(cluster):
     import_small(cluster.lab, *HOSTS)
 
 
-@pytest.mark.parametrize("host", [1, 2])  # they have different engines
+@pytest.mark.parametrize("host", [1, pytest.param(2, marks=SECOND_ENGINE)])
 def test_a_server_on_its_host_name_is_reached_by_peers_and_visitors(cluster, host):
     both = ["back", "default"]
     services = {
@@ -93,6 +97,7 @@ def test_a_replica_keeps_its_address_and_clients_may_remember_it(cluster):
     answers_from(other)
 
 
+@pytest.mark.variant(of="test_a_task_gives_way_only_to_a_replacement_that_serves")
 def test_a_returning_task_takes_its_address_back_from_a_starting_replacement(cluster):
     check = {"test": ["CMD", "busybox", "ls", "/tmp/ready"], "interval": "1s", "retries": 300}
     db = server(0, healthcheck=check, stop_signal="SIGTERM", stop_grace_period="4s")

@@ -3,6 +3,8 @@
 import subprocess
 from functools import partial
 
+import pytest
+
 from tests.e2e.networks.name_lookups import ASK, RESOLVE, eventually, python, resolve
 from tests.e2e.networks.plain_containers import IMAGE, address, create, run
 from tests.support.network_leftovers import leftovers
@@ -86,6 +88,7 @@ def test_running_containers_can_be_connected_and_disconnected(cluster: Cluster) 
     wait_for("nothing left of the networks", lambda: not leftovers(cluster))
 
 
+@pytest.mark.variant(of="test_only_attachable_networks_accept_plain_containers")
 def test_invalid_attachments_of_plain_containers_are_refused(cluster: Cluster) -> None:
     create(cluster, "yard", "--attachable", "--subnet", "10.91.0.0/24")
     create(cluster, "safe")
@@ -106,6 +109,7 @@ def test_invalid_attachments_of_plain_containers_are_refused(cluster: Cluster) -
     assert address(cluster, other, "yard") == "10.91.0.78"
 
 
+@pytest.mark.variant(of="test_an_attachment_is_kept_while_its_container_exists")
 def test_a_plain_container_survives_restarts_of_the_daemons_with_its_name(cluster: Cluster) -> None:
     create(cluster, "yard", "--attachable")
     cluster.deploy("far", {"other": idle()})

@@ -100,6 +100,7 @@ def test_a_task_has_the_fixed_address_of_its_service(cluster: Cluster) -> None:
     assert "ipv4_address: 10.9.9.9 is not in 10.44.7.0/24" in said
 
 
+@pytest.mark.variant(of="test_connections_go_to_the_best_tasks_and_none_is_stopped")
 def test_the_name_of_an_unhealthy_task_is_removed_while_it_still_runs(cluster: Cluster) -> None:
     stubborn = {
         "image": "stackyard/test:1",
@@ -153,6 +154,7 @@ def test_nothing_is_left_of_a_removed_stack_after_its_engine_was_killed(
     assert not held, held  # no task holds an address any more
 
 
+@pytest.mark.variant(of="test_a_removed_stack_is_gone_when_the_command_returns")
 def test_a_removed_stack_can_be_deployed_again_at_once_and_leaves_nothing(cluster: Cluster) -> None:
     for _ in range(2):
         cluster.deploy("shop", shop(1))
