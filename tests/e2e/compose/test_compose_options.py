@@ -60,7 +60,17 @@ def stack(cluster: Cluster, tmp_path: Path) -> Shell:
     return Shell(cluster, tmp_path)
 
 
-@pytest.fixture(params=["compose", "stack"])
+@pytest.fixture(
+    params=[
+        pytest.param(
+            "compose",
+            marks=pytest.mark.variant(
+                of="test_a_test_run_ends_with_the_exit_code_of_its_service[stack]"
+            ),
+        ),
+        "stack",
+    ]
+)
 def either(request: pytest.FixtureRequest, cluster: Cluster, tmp_path: Path) -> Iterator[Shell]:
     shell = Shell(cluster, tmp_path, is_compose=request.param == "compose")
     yield shell
@@ -121,7 +131,7 @@ services:
     assert either("ps --services").split() == []
 
 
-@pytest.mark.variant(of="test_a_test_run_ends_with_the_exit_code_of_its_service")
+@pytest.mark.variant(of="test_up_follows_the_chosen_logs_until_the_chosen_exit")
 def test_a_service_that_the_abort_stops_gives_its_exit_code(stack: Shell) -> None:
     """Compose usually does the same, but on a busy machine it has ended with 0."""
     stack.write(f"""
@@ -132,7 +142,7 @@ services:
     stack("up --menu=false --exit-code-from tests", 143)
 
 
-@pytest.mark.variant(of="test_a_test_run_ends_with_the_exit_code_of_its_service")
+@pytest.mark.variant(of="test_up_needs_only_the_external_objects_of_the_named_services")
 def test_up_needs_only_the_external_objects_of_its_services_and_scale_scales(stack: Shell) -> None:
     stack.write(f"""
 services:
@@ -160,7 +170,7 @@ services:
     assert not cluster.api("GET", "/tasks?filters=" + quote('{"service":["shop_web"]}'))
 
 
-@pytest.mark.variant(of="test_services_of_all_modes_stop_after_their_dependents_and_start_again")
+@pytest.mark.variant(of="test_services_are_stopped_listed_and_removed")
 def test_t_replaces_the_grace_period_for_one_command(cluster: Cluster, stack: Shell) -> None:
     """`slow` needs two seconds and has none, and `deaf` would take an hour if it got its time."""
     slow = "trap 'sleep 2; echo clean >>/data/stops; exit 0' TERM; touch /data/stops; sleep 9999 & wait"

@@ -36,6 +36,7 @@ def test_projects_run_from_a_manager(cluster: Cluster) -> None:
         check(machine, "certificates gateway assets")
 
 
+@pytest.mark.variant(of="test_projects_run_from_a_machine_that_is_no_node")
 def test_projects_run_where_token_and_nodes_forbid_bind_mounts(cluster: Cluster) -> None:
     names = "landing forms plugins"
     with pipeline(cluster, names.split()) as machine:

@@ -6,6 +6,8 @@ import subprocess
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from tests.support.terminal_session import TerminalSession
 from tools.lab.cluster import COMMAND_LIMIT_S, MANAGER, Cluster, lean, wait_for
 from tools.lab.host import ROOT, environment
@@ -84,6 +86,7 @@ def test_the_commands_of_a_readme_have_the_results_of_docker_compose(
         )
 
 
+@pytest.mark.variant(of="test_services_that_were_stopped_twice_return_with_their_replicas")
 def test_services_of_all_modes_stop_after_their_dependents_and_start_again(
     cluster: Cluster,
 ) -> None:

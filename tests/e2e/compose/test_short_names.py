@@ -42,6 +42,7 @@ class Project:
         return done.stdout + done.stderr
 
 
+@pytest.mark.variant(of="test_a_service_that_is_not_deployed_is_not_found_in_another_stack")
 def test_a_short_name_in_staging_never_reaches_production(cluster: Cluster, tmp_path: Path) -> None:
     prod = Project(cluster, tmp_path / "prod", {"ledger": lean()})
     staging = Project(cluster, tmp_path / "staging", {"ledger": lean()})

@@ -86,6 +86,7 @@ def test_entrypoints_commands_and_braces_are_those_of_compose(machine: Machine) 
     assert compared.returncode in {0, 10}, compared.stdout
 
 
+@pytest.mark.variant(of="test_a_named_pipe_is_read_once")
 def test_the_values_of_a_named_pipe_reach_the_container(machine: Machine) -> None:
     web = {"env_file": ".env", "environment": {"X": "${SUBJECT:-changeme}"}}
     directory = project(machine, "piped", {"web": web})
@@ -113,6 +114,7 @@ def test_the_engine_clears_the_entrypoint_for_what_an_older_node_passes_on(
         ({"deploy": {"restart_policy": {"delay": "1s"}}}, ("--atomic",)),
     ],
 )
+@pytest.mark.variant(of="test_a_wait_fails_once_only_a_loop_is_left")
 def test_a_service_that_ends_at_once_fails_before_the_timeout(machine, keys, options) -> None:
     name = f"tool{len(options)}"
     directory = project(machine, name, {"tool": {"entrypoint": ["echo", "usage"], **keys}})
@@ -126,6 +128,7 @@ def test_a_service_that_ends_at_once_fails_before_the_timeout(machine, keys, opt
     machine.deploy(directory, "--resolve-image", "never")
 
 
+@pytest.mark.variant(of="test_a_file_has_the_time_of_its_content_unless_it_is_a_template")
 def test_a_mounted_file_has_one_time_on_all_replicas_until_it_is_edited(machine: Machine) -> None:
     web = {"volumes": ["./site:/site:ro"], "deploy": {"replicas": 2}}
     directory = project(machine, "site", {"web": web})
