@@ -3,6 +3,8 @@
 from functools import partial
 from typing import Any
 
+import pytest
+
 from tools.lab.client_host import ClientHost
 from tools.lab.cluster import HOSTS, MANAGER, Cluster, wait_for
 from tools.lab.programs import tool
@@ -46,6 +48,7 @@ SERVICES = {
 }
 
 
+@pytest.mark.variant(of="test_a_port_has_the_addresses_that_compose_gives_it")
 def test_the_outside_reaches_the_same_ports_as_under_compose_and_all_domains(
     cluster: Cluster,
 ) -> None:

@@ -202,6 +202,7 @@ def test_allowed_sources_do_not_close_the_port_of_another_program(cluster: Clust
     assert "stackyard_ports" not in cluster.lab.enter(1, "nft", "list", "tables").stdout
 
 
+@pytest.mark.variant(of="test_a_published_port_leads_to_a_task_on_another_node[encrypted]")
 def test_servers_whose_file_asks_for_ipv6_see_their_ipv6_clients(
     cluster: Cluster, client: ClientHost
 ) -> None:

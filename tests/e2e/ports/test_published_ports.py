@@ -117,6 +117,7 @@ def test_every_node_accepts_connections_and_the_server_sees_the_client(
         assert answers in ({"1": 1}, {"2": 1}), f"h{container.host}"
 
 
+@pytest.mark.variant(of="test_the_host_redirects_only_published_ports_and_addresses")
 def test_a_port_is_published_only_on_its_addresses(cluster: Cluster, client: ClientHost) -> None:
     on_h2 = cluster.address(2)
     services = {
@@ -325,6 +326,7 @@ def test_connections_survive_restarts_of_the_daemons(
             assert held.say("and after a change") == "and after a change"
 
 
+@pytest.mark.variant(of="test_a_task_in_a_network_needs_a_node_that_can_join_it")
 def test_a_node_without_its_network_process_gets_no_task_and_publishes_nothing(
     cluster: Cluster, client: ClientHost
 ) -> None:
