@@ -2,6 +2,8 @@
 
 from typing import Any
 
+import pytest
+
 from tests.support.host_firewalls import restart_engine
 from tools.lab.cluster import Cluster, idle, lean, wait_for
 
@@ -75,6 +77,9 @@ def test_a_failed_migration_keeps_the_old_version_running(cluster: Cluster) -> N
         cluster.deploy("shop", {"web": web("2"), "migrate": migration("sh -c 'sleep 1'")})
 
 
+@pytest.mark.variant(
+    of="test_a_restart_waits_for_the_services_that_follow_and_ps_lists_only_the_new_task"
+)
 def test_a_dependent_service_restarts_with_its_dependency_if_requested(cluster: Cluster) -> None:
     after = {"depends_on": {"db": {"condition": "service_healthy", "restart": True}}}
     cluster.deploy("shop", {"db": healthy("1"), "web": web("1", **after)})
@@ -84,6 +89,9 @@ def test_a_dependent_service_restarts_with_its_dependency_if_requested(cluster: 
     cluster.wait_running("shop_web", 2, without=old)
 
 
+@pytest.mark.variant(
+    of="test_each_service_serves_until_its_dependents_have_ended_also_under_a_new_leader"
+)
 def test_services_with_dots_and_long_names_work_and_stop_after_their_dependents(
     cluster: Cluster,
 ) -> None:
@@ -146,6 +154,7 @@ def test_services_with_dots_and_long_names_work_and_stop_after_their_dependents(
     assert cluster.stack("exec", "wazuh.manager", "cat", "/data/heard").stdout == "byebye"
 
 
+@pytest.mark.variant(of="test_it_is_restarted_unless_its_node_has_seen_it_end_by_itself")
 def test_a_job_without_restart_runs_once_and_a_stopped_server_comes_back(cluster: Cluster) -> None:
     plain = {"image": "stackyard/test:1", "network_mode": "host"}  # it exits with 0 on SIGTERM
     services = {"seed": {**plain, "command": "true"}, "server": plain}

@@ -69,6 +69,7 @@ def test_a_paused_update_has_exit_code_1(cluster: Cluster, measure: Measure) -> 
     assert any(f" on h{host} (exit code 3)" in said.stderr for host in (1, 2, 3))
 
 
+@pytest.mark.variant(of="test_a_rolled_back_update_has_exit_code_3")
 def test_an_update_that_crashes_after_a_while_fails(cluster: Cluster) -> None:
     config = {"failure_action": "rollback", "monitor": "4s"}
     good = lean(replicas=1, update_config=config, rollback_config={"monitor": "1s"})
@@ -126,7 +127,7 @@ def test_a_failed_one_shot_has_exit_code_1(cluster: Cluster, measure: Measure) -
     assert "| about to fail" in said.stderr
 
 
-@pytest.mark.variant(of="test_a_removed_stack_can_be_deployed_again_at_once_and_leaves_nothing")
+@pytest.mark.variant(of="test_a_removed_stack_is_gone_when_the_command_returns")
 def test_a_stack_can_be_deployed_right_after_it_was_removed(
     cluster: Cluster, measure: Measure
 ) -> None:

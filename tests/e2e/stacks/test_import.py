@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+import pytest
+
 from tools.lab.cluster import Cluster
 
 FILE = """
@@ -28,6 +30,7 @@ volumes: {data: }
 """
 
 
+@pytest.mark.variant(of="test_an_imported_stack_can_be_deployed_without_a_change")
 def test_an_imported_stack_is_unchanged_and_runs_in_another_cluster(
     cluster: Cluster, tmp_path: Path
 ) -> None:

@@ -53,7 +53,19 @@ def a_worker(cluster: Cluster, deploying: subprocess.Popen[bytes]) -> None:
     cluster.lab.poweroff(WORKERS[0])
 
 
-@pytest.mark.parametrize("victim", [the_client, the_leader, a_worker])
+@pytest.mark.parametrize(
+    "victim",
+    [
+        pytest.param(
+            the_client, marks=pytest.mark.variant(of="test_two_deployments_do_not_interleave")
+        ),
+        the_leader,
+        pytest.param(
+            a_worker,
+            marks=pytest.mark.variant(of="test_tasks_of_a_host_that_lost_power_are_replaced"),
+        ),
+    ],
+)
 def test_the_next_deployment_repairs_an_interrupted_one(
     cluster: Cluster, victim: Callable[[Cluster, Any], None]
 ) -> None:

@@ -1,8 +1,11 @@
 """A release says which containers it had to kill after their grace period."""
 
+import pytest
+
 from tools.lab.cluster import Cluster, idle, wait_for
 
 
+@pytest.mark.variant(of="test_only_the_command_that_has_killed_containers_warns_and_once")
 def test_a_release_names_the_old_container_that_it_has_killed_last(cluster: Cluster) -> None:
     """The server is process 1 and ignores SIGTERM, and its domain makes the update start-first."""
 

@@ -57,6 +57,7 @@ def reordered(value: Any, reorder: Callable[[list[Any]], None]) -> Any:
     return {key: reordered(member, reorder) for key, member in items}
 
 
+@pytest.mark.variant(of="test_the_order_of_keys_does_not_matter")
 def test_the_order_of_a_file_does_not_matter(shop: Cluster, measure: Measure) -> None:
     deploy(shop, FILE)
     orders = [list.reverse, *[random.Random(1).shuffle] * SHUFFLES]  # the first swaps every pair
@@ -66,6 +67,7 @@ def test_the_order_of_a_file_does_not_matter(shop: Cluster, measure: Measure) ->
     assert len(shop.api("GET", "/secrets")) == len(shop.api("GET", "/configs")) == 1
 
 
+@pytest.mark.variant(of="test_secrets_and_configs_of_a_compose_file_are_mounted")
 def test_a_changed_secret_updates_only_its_users(shop: Cluster) -> None:
     deploy(shop, FILE)
     other = shop.container_ids("shop_other")
@@ -81,6 +83,7 @@ def test_a_changed_secret_updates_only_its_users(shop: Cluster) -> None:
     assert len(shop.api("GET", "/secrets")) == 2
 
 
+@pytest.mark.variant(of="test_a_plan_for_a_changed_stack_or_file_is_refused")
 def test_a_plan_is_refused_after_the_stack_has_changed(shop: Cluster) -> None:
     deploy(shop, FILE)
     changed = {

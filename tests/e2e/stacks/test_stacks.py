@@ -146,6 +146,7 @@ def test_a_removed_stack_is_restored_with_its_secret(cluster: Cluster) -> None:
     assert read.stdout == "canary-1hand\n"
 
 
+@pytest.mark.variant(of="test_a_detached_update_that_crashes_returns_by_itself_and_runs_no_job")
 def test_the_result_of_a_detached_atomic_deployment_can_be_awaited(cluster: Cluster) -> None:
     broken = {**lean(**QUICK, restart_policy={"delay": "0s"}), "command": CRASH}
     cluster.deploy("shop", services("1"), "--stable", "0")
@@ -167,6 +168,7 @@ def test_the_result_of_a_detached_atomic_deployment_can_be_awaited(cluster: Clus
     assert (last["Who"], last["Action"]) == ("the cluster itself", "stack prune")
 
 
+@pytest.mark.variant(of="test_a_failing_surplus_service_does_not_cause_a_rollback")
 def test_a_surplus_service_that_fails_does_not_fail_the_deployment(cluster: Cluster) -> None:
     broken = {**lean(**QUICK, restart_policy={"delay": "0s"}), "command": CRASH}
     cluster.deploy("shop", services("1", db=broken), "--detach")
@@ -256,6 +258,7 @@ def test_a_deployment_continues_under_a_new_leader(cluster: Cluster) -> None:
     assert specs(cluster) == before
 
 
+@pytest.mark.variant(of="test_changes_by_other_clients_become_a_revision_before_a_deployment")
 def test_dockers_client_can_change_the_same_stack(cluster: Cluster) -> None:
     def web(edition: str) -> dict[str, Any]:
         return {"web": {**idle(**QUICK), "environment": {"EDITION": edition}}}

@@ -64,6 +64,7 @@ def test_a_service_behind_the_one_with_the_domain_must_listen_again(cluster: Clu
     cluster.deploy("shop", behind("exec busybox httpd -f -p 9001"))
 
 
+@pytest.mark.variant(of="test_an_update_fails_for_a_slow_start_and_can_be_resumed")
 def test_a_slow_start_fails_an_update_and_the_next_deployment_keeps_its_container(
     cluster: Cluster,
 ) -> None:
