@@ -19,7 +19,15 @@ CLIENT = 2
 VARIABLE = "canary-of-a-variable"
 
 
-@pytest.fixture(params=["socket", "ssh"])
+@pytest.fixture(
+    params=[
+        pytest.param(
+            "socket",
+            marks=pytest.mark.variant(of="test_the_dashboard_shows_and_changes_the_cluster[ssh]"),
+        ),
+        "ssh",
+    ]
+)
 def page(request: pytest.FixtureRequest, cluster: Cluster, tmp_path: Path) -> Iterator[Page]:
     socket = f"unix://{cluster.lab.host(MANAGER).stackd_socket}"
     if request.param == "socket":

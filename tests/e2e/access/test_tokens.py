@@ -22,6 +22,7 @@ def directory(cluster: Cluster) -> Iterator[Path]:
         yield made
 
 
+@pytest.mark.variant(of="test_a_party_can_do_what_its_row_says")
 def test_a_token_without_wide_permissions_runs_a_file_with_harmless_lines(
     cluster: Cluster, directory: Path
 ) -> None:

@@ -208,6 +208,19 @@ class Stage:
 
 
 PARTIES: dict[str, Callable[[Stage, Trial], None]] = {}
+VARIANTS = {
+    "a container": pytest.mark.variant(
+        of="test_containers_reach_their_own_stack_and_no_other_container"
+    ),
+    "a manager's disk; for 7 days also that of a former manager": pytest.mark.variant(
+        of="test_no_secret_is_on_disk_in_plain_text"
+    ),
+    "the certificate of a demoted manager, or of one from before `--force-new-cluster`": pytest.mark.variant(
+        of="test_the_state_decides_who_is_a_manager"
+    ),
+    "the manager join token": pytest.mark.variant(of="test_recorded_commands_have_the_same_result"),
+}
+"""Marks of costly rows on which no later one builds."""
 
 
 def party(row: str) -> Callable[[Callable[[Stage, Trial], None]], None]:
@@ -222,7 +235,11 @@ def stage(hosts: Cluster) -> Iterator[Stage]:
         yield Stage(hosts, directory)
 
 
-@pytest.mark.parametrize("row", PARTIES)
+def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
+    """Make a case of each row; a decorator would come before the rows are registered."""
+    metafunc.parametrize("row", [pytest.param(row, marks=VARIANTS.get(row, ())) for row in PARTIES])
+
+
 def test_a_party_can_do_what_its_row_says(
     row: str, stage: Stage, record_property: Callable[[str, object], None]
 ) -> None:
