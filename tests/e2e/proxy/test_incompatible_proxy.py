@@ -18,7 +18,17 @@ SUBNET = "10.88.0.0/24"  # of the recorded hosts
 REDIRECT = "www.a.example.com"  # to a.example.com, in both recordings
 
 
-@pytest.mark.parametrize(("release", "tag"), [("0.3.0", "2.11"), ("0.4.0", "2.11.7")])
+@pytest.mark.parametrize(
+    ("release", "tag"),
+    [
+        pytest.param(
+            "0.3.0",
+            "2.11",
+            marks=pytest.mark.variant(of="test_the_domains_are_served_again[0.4.0-2.11.7]"),
+        ),
+        ("0.4.0", "2.11.7"),
+    ],
+)
 def test_the_domains_are_served_again(release: str, tag: str, tmp_path: Path) -> None:
     with Lab("old-proxy", subnet=SUBNET) as lab:
         lab.down()  # what a run that was killed has left

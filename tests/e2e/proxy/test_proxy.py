@@ -229,6 +229,7 @@ def test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_
     cluster.stack("token", "rm", "ci")
 
 
+@pytest.mark.variant(of="test_the_check_fails_only_where_another_node_is_better")
 def test_a_check_with_one_fixed_host_fails_only_where_it_enters_at_a_node_that_is_down(
     cluster: Cluster, authority: Authority
 ) -> None:
@@ -373,6 +374,9 @@ def test_twenty_names_are_issued_and_renewed_for_two_replicas_without_a_failed_c
         assert get(cluster, brief.root, "https://n[0-19].test/", "-k").count(" 200") == 20
 
 
+@pytest.mark.variant(
+    of="test_ports_and_virtual_addresses_follow_updates_scaling_and_drains_under_load"
+)
 def test_no_request_is_lost_during_updates_scaling_a_drain_and_a_move_of_the_proxy(
     cluster: Cluster, authority: Authority, tmp_path: Path
 ) -> None:
