@@ -54,6 +54,7 @@ def test_a_check_that_hangs_is_killed_before_the_engine_runs_its_own(cluster: Cl
     assert states(cluster, "web") == ["running"]
 
 
+@pytest.mark.variant(of="test_an_unconfirmed_task_fails_an_atomic_deployment_after_all")
 def test_a_release_that_crashes_before_the_engines_check_is_rolled_back_after_all(
     cluster: Cluster,
 ) -> None:
@@ -70,6 +71,9 @@ def test_a_release_that_crashes_before_the_engines_check_is_rolled_back_after_al
     cluster.stack("wait", "--stable", "0", "early", code=3)
 
 
+@pytest.mark.variant(
+    of="test_a_task_runs_when_its_check_passes_unless_its_storage_is_empty_or_the_file_says_no"
+)
 def test_no_dependent_starts_while_postgresql_runs_its_init_scripts(cluster: Cluster) -> None:
     cluster.lab.load_images(HOST, image_archive("databases"))
     first_start(cluster, HOST, "early", "leftovers", interval_s=5)  # both kinds of check meet it

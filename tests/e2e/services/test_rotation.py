@@ -70,7 +70,7 @@ def _places_with(cluster: Cluster, needle: str, *said: object) -> list[str]:
     return found
 
 
-@pytest.mark.variant(of="test_both_clients_can_rotate_the_same_secret")
+@pytest.mark.variant(of="test_changed_content_becomes_a_new_object_under_the_same_name")
 def test_dockers_client_rotates_secrets_and_configs(cluster: Cluster, measure: Measure) -> None:
     _deploy(cluster, "one", "first")
     web = cluster.wait_running("shop_web", 1)
@@ -130,6 +130,7 @@ def test_dockers_client_rotates_secrets_and_configs(cluster: Cluster, measure: M
     wait_for("the files to go", lambda: not _names(cluster, "secrets") | _names(cluster, "configs"))
 
 
+@pytest.mark.variant(of="test_versions_made_by_our_client_are_recognized")
 def test_both_clients_can_rotate_the_same_secret(cluster: Cluster) -> None:
     file = {
         "services": {"web": {**idle(update_config={"monitor": "1s"}), "secrets": ["pass"]}},

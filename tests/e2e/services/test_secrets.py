@@ -98,6 +98,7 @@ def test_secrets_survive_a_restart_of_the_manager(with_files: Cluster) -> None:
     assert _inside(with_files, container, "cat", "/run/secrets/pass") == CANARY
 
 
+@pytest.mark.variant(of="test_secrets_and_configs_of_a_compose_file_are_mounted")
 def test_a_secret_can_be_replaced_by_another_one(with_files: Cluster) -> None:
     container = _create(with_files, 2)
     with_files.docker("secret", "create", "newer", "-", stdin="newer data")
@@ -112,6 +113,7 @@ def test_a_secret_can_be_replaced_by_another_one(with_files: Cluster) -> None:
     with_files.docker("secret", "rm", "canary")
 
 
+@pytest.mark.variant(of="test_files_have_owner_and_mode_and_are_only_on_nodes_that_need_them")
 def test_services_without_secrets_have_no_mounts(cluster: Cluster) -> None:
     cluster.deploy("plain", {"web": lean(replicas=3)})
     cluster.wait_running("plain_web", 3)

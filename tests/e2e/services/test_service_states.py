@@ -5,6 +5,8 @@ import re
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from tools.lab.cluster import Cluster, lean, wait_for
 
 
@@ -26,6 +28,7 @@ def advice(said: str) -> list[str]:
     return str(command).split()
 
 
+@pytest.mark.variant(of="test_a_completed_one_shot_has_converged")
 def test_one_shots_that_ended_well_are_completed(cluster: Cluster) -> None:
     once = running("true", restart="no", deploy={})
     services = {"once": once, "each": {**once, "deploy": {"mode": "global"}}}
@@ -45,6 +48,7 @@ def test_one_shots_that_ended_well_are_completed(cluster: Cluster) -> None:
     assert "`stack rollback shop 1`" in cluster.stack("wait", "shop", code=1).stderr
 
 
+@pytest.mark.variant(of="test_a_start_with_data_or_of_a_proven_release_outlasts_its_check")
 def test_a_slow_start_with_a_volume_gets_time_and_says_why_it_waits(
     cluster: Cluster, tmp_path: Path
 ) -> None:
@@ -100,6 +104,7 @@ def test_the_command_named_after_failed_updates_brings_the_service_back(cluster:
     cluster.stack("wait", "--stable", "0", "shop")
 
 
+@pytest.mark.variant(of="test_a_rolled_back_update_has_exit_code_3")
 def test_a_service_that_was_rolled_back_and_runs_is_running(cluster: Cluster) -> None:
     back = lean(update_config={"failure_action": "rollback"}, rollback_config={"monitor": "1s"})
     cluster.deploy("shop", {"web": running("sleep 1000", **back)})

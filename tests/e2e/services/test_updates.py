@@ -80,6 +80,7 @@ def test_a_failed_update_is_paused_and_can_be_rolled_back(cluster: Cluster) -> N
 
 
 @pytest.mark.parametrize("order", ["stop-first", "start-first"])
+@pytest.mark.variant(of="test_a_version_that_ends_at_once_never_costs_the_last_good_task")
 def test_a_paused_update_leaves_the_last_good_task(cluster: Cluster, order: str) -> None:
     old = create(cluster, "--update-order", order, replicas=2)
     update(cluster, "--args", "'sleep 0.3; exit 3'", "--entrypoint", "sh -c", code=1)
