@@ -155,6 +155,7 @@ def _wait_for_three(cluster: Cluster, without: str) -> list[Task]:
     return cluster.running_tasks("web")
 
 
+@pytest.mark.variant(of="test_the_lines_of_a_stack_are_in_the_order_of_time")
 def test_our_client_sorts_by_time_and_the_doctor_finds_a_log_without_end(cluster: Cluster) -> None:
     _create(cluster, COUNTING, "--stop-grace-period", "0s", replicas=2)
 
