@@ -98,6 +98,7 @@ def test_python_on_whales_works(cluster: Cluster, tmp_path: Path) -> None:
     assert said.splitlines()[-1] == "done"
 
 
+@pytest.mark.variant(of="test_docker_pys_own_tests_pass")
 def test_dockerode_works(cluster: Cluster, tmp_path: Path) -> None:
     if shutil.which("node") is None:
         missing_tool("needs node (Debian: nodejs)")
@@ -181,6 +182,7 @@ def test_traefik_finds_tasks_and_passes_the_clients_address(cluster: Cluster) ->
     assert " ERR " not in logs
 
 
+@pytest.mark.variant(of="test_recorded_commands_have_the_same_result")
 def test_prometheus_discovers_nodes_services_and_tasks(cluster: Cluster, tmp_path: Path) -> None:
     program = tool("prometheus") / "usr/bin/prometheus"
     host = endpoint(cluster)

@@ -63,6 +63,7 @@ def test_an_unchanged_stack_needs_no_update_with_either_client(cluster: Cluster)
         cluster.wait_running("hello_web", 3)
 
 
+@pytest.mark.variant(of="test_an_update_replaces_two_tasks_at_a_time_with_a_delay")
 def test_the_docker_cli_scales_and_waits_for_running_tasks(cluster: Cluster) -> None:
     cluster.docker("service", "create", "--name", "web", "--detach", "--network", "host", IMAGE)
     cluster.docker("service", "scale", "web=3")

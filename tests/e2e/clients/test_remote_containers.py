@@ -190,6 +190,7 @@ def test_our_client_finds_tasks_by_their_short_names(
     assert {entry["Action"] for entry in entries} >= {"container exec", "container cp"}
 
 
+@pytest.mark.variant(of="test_all_replicas_get_a_file_unless_one_is_chosen")
 def test_a_copy_to_a_service_reaches_its_tasks_on_all_nodes(
     cluster: Cluster, tasks: dict[int, str], tmp_path: Path
 ) -> None:
@@ -202,6 +203,7 @@ def test_a_copy_to_a_service_reaches_its_tasks_on_all_nodes(
     assert "no task web.h9 runs" in refused.stderr
 
 
+@pytest.mark.variant(of="test_a_directory_or_its_contents_are_copied")
 def test_files_are_copied_in_the_same_way_as_by_dockers_client(
     cluster: Cluster, tasks: dict[int, str], tmp_path: Path
 ) -> None:
@@ -299,6 +301,7 @@ def test_the_python_sdk_can_enter_a_remote_task(cluster: Cluster, tasks: dict[in
     gc.collect()  # the SDK leaves sockets of commands open, and no other test is to be blamed
 
 
+@pytest.mark.variant(of="test_attach_passes_on_keys_and_signals")
 def test_attached_clients_get_the_output_of_a_task(cluster: Cluster, tasks: dict[int, str]) -> None:
     target = f"unix://{cluster.lab.host(FOLLOWER).stackd_socket}"
     env = {**environment(), "DOCKER_CONFIG": cluster.docker_config}

@@ -163,12 +163,14 @@ def test_a_crash_ends_with_3_after_a_rollback_and_otherwise_with_1(stack: Script
     assert stack("ls -q").lines == []
 
 
+@pytest.mark.variant(of="test_an_impossible_constraint_has_exit_code_4")
 def test_no_suitable_node_ends_with_4_and_a_timeout_with_5(stack: Script) -> None:
     stack(f"deploy {QUICK} -c nowhere.yaml nowhere", 4)
     stack(f"deploy {QUICK} --detach -c slow.yaml slow")
     stack("wait --timeout 1 slow", 5)
 
 
+@pytest.mark.variant(of="test_up_follows_the_chosen_logs_until_the_chosen_exit")
 def test_up_ends_with_the_exit_code_of_a_service(stack: Script) -> None:
     stack(f"-p tests -f tests.yaml up {OFFLINE} --exit-code-from app", 6)
 
@@ -254,6 +256,7 @@ def test_secret_create_prints_only_the_id_and_fails_the_second_time(stack: Scrip
     stack("secret create key -", 1, BYTES)
 
 
+@pytest.mark.variant(of="test_a_token_deploys_only_its_own_stack")
 def test_a_printed_token_deploys_only_its_stack_and_the_audit_log_has_that(stack: Script) -> None:
     [token] = stack("token create ci --stack mine").lines
     assert re.fullmatch(r"stk_\S+", token)
@@ -309,6 +312,7 @@ def test_down_and_prune_name_what_was_set_aside_and_their_advice_removes_it(stac
     assert stack("volume ls -q").lines == []
 
 
+@pytest.mark.variant(of="test_only_the_owners_links_are_followed")
 def test_an_untrusted_link_is_refused_and_its_named_target_deploys(stack: Script) -> None:
     (stack.home / "shared.env").write_text("COLOUR=blue\n")
     (stack.directory / "app").mkdir()
