@@ -122,6 +122,7 @@ def nothing_changes(site: Site) -> Iterator[None]:
     assert not (site.servers.hosts.home / ".docker/stackyard.json").exists()
 
 
+@pytest.mark.variant(of="test_a_rule_that_protects_a_port_is_named_with_it")
 def test_a_port_that_only_the_server_keeps_closed_stops_it_until_the_file_does(
     servers: Servers,
 ) -> None:
@@ -225,6 +226,7 @@ class TestShop:
         print(said)
         assert "/app/report.csv" in said
 
+    @pytest.mark.variant(of="test_a_unit_that_starts_the_project_is_refused")
     def test_a_unit_that_starts_compose_stops_it(self, shop: Shop) -> None:
         unit = shop.servers.hosts.path_in(OLD_SERVER, "/etc/systemd/system/site.service")
         unit.write_text(
@@ -290,6 +292,7 @@ class TestKiosk:
         with ordering(kiosk, ORDER_PAUSE_S) as one:
             yield one
 
+    @pytest.mark.variant(of="test_after_a_kill_a_second_run_ends_with_one_side_serving")
     def test_a_second_run_finishes_when_the_laptops_command_is_killed(
         self, kiosk: Kiosk, customer: Customer
     ) -> None:
@@ -299,6 +302,9 @@ class TestKiosk:
         assert_cluster_serves(kiosk, customer)
         assert nodes(kiosk.servers) == ["h1", "h2"]
 
+    @pytest.mark.variant(
+        of="test_after_a_second_migration_a_restarted_engine_starts_no_old_container"
+    )
     def test_a_restarted_host_starts_no_old_container_and_the_undo_still_works(
         self, kiosk: Kiosk, customer: Customer
     ) -> None:
@@ -390,6 +396,9 @@ class TestKiosk:
             project.migrate("--undo", code=None)
             project.run("docker compose down")
 
+    @pytest.mark.variant(
+        of="test_compose_starts_neither_beside_a_task_nor_on_an_old_copy_until_the_undo"
+    )
     def test_the_undo_brings_data_back_from_another_node(
         self, kiosk: Kiosk, customer: Customer
     ) -> None:
@@ -568,6 +577,9 @@ class TestLedger:
         assert ledger.add_rows(0) == 45
         assert "ledger_rows" not in ledger.run("docker volume ls -q -f name=-aside-")
 
+    @pytest.mark.variant(
+        of="test_compose_starts_neither_beside_a_task_nor_on_an_old_copy_until_the_undo"
+    )
     def test_after_a_switch_by_hand_compose_starts_only_where_a_removed_stack_has_its_data(
         self, ledger: Ledger
     ) -> None:
