@@ -200,6 +200,7 @@ def site() -> Iterator[Site]:
         yield made
 
 
+@pytest.mark.variant(of="test_a_host_cannot_pass_for_a_node_that_is_reached_elsewhere")
 def test_a_dry_run_shows_the_order_and_a_host_that_is_another_node_stops_all(site: Site) -> None:
     installed = [site.hosts.run(host, "ls /opt") for host in HOSTS]
     said = site.upgrade(site.new, "--dry-run")

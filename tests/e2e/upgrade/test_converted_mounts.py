@@ -1,11 +1,14 @@
 """The bind mounts that release 0.4.0 has stored for relative paths become volumes with their data."""
 
+import pytest
+
 from stack.engine_api.host_paths import held_paths_labels
 from tools.lab.cluster import MANAGER, WORKERS, Cluster, lean
 from tools.workloads.checkouts import Checkout, on, printed_commands
 from tools.workloads.deploying_machines import laptop, manager
 
 
+@pytest.mark.variant(of="test_a_laptop_converts_bind_mounts_in_place")
 def test_stored_bind_mounts_stay_until_they_are_converted(cluster: Cluster) -> None:
     def mount_types() -> set[str]:
         mounts = cluster.service("held_app")["Spec"]["TaskTemplate"]["ContainerSpec"]["Mounts"]

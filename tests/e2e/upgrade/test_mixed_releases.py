@@ -81,6 +81,7 @@ def upgrade(cluster: Cluster, host: int) -> None:
     cluster.wait_for_node(host, "ready")
 
 
+@pytest.mark.variant(of="test_it_rises_with_the_last_node_and_falls_only_with_a_manager")
 def test_the_reached_release_waits_for_all_nodes_and_falls_only_with_a_manager(
     cluster: Cluster,
 ) -> None:
@@ -117,6 +118,7 @@ def test_the_reached_release_waits_for_all_nodes_and_falls_only_with_a_manager(
     assert cluster.containers() == containers
 
 
+@pytest.mark.variant(of="test_spread_replicas_stay_until_a_user_chooses")
 def test_spread_replicas_stay_until_a_user_chooses_a_copy(cluster: Cluster) -> None:
     def errors() -> list[str]:
         found = cluster.findings(code=None)
@@ -148,6 +150,9 @@ def test_spread_replicas_stay_until_a_user_chooses_a_copy(cluster: Cluster) -> N
     assert not errors()
 
 
+@pytest.mark.variant(
+    of="test_a_stored_stack_gets_default_backups_from_a_client_that_records_declining_them"
+)
 def test_a_stored_stack_gets_default_backups_at_its_next_deployment(cluster: Cluster) -> None:
     def warnings() -> list[str]:
         found = cluster.findings(code=None)

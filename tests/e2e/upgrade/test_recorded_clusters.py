@@ -45,6 +45,11 @@ SMALL_FILES = {
 }
 """By volume, the file in its backup, and the content."""
 
+ALWAYS_RUN = ("0.3.0", RELEASES[-1])
+"""The first release with backups of volumes, and the last release."""
+
+ANOTHER_RELEASE = pytest.mark.variant(of="test_a_recorded_cluster_runs_and_all_its_data_comes_back")
+
 
 class Recording:
     """The two hosts of a release's recording."""
@@ -78,7 +83,11 @@ class Recording:
         return self.lab.path_in(WORKER, f"{found['Mountpoint']}/{name}").read_bytes()
 
 
-@pytest.fixture(params=RELEASES)
+@pytest.fixture(
+    params=[
+        one if one in ALWAYS_RUN else pytest.param(one, marks=ANOTHER_RELEASE) for one in RELEASES
+    ]
+)
 def recording(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Recording]:
     with Lab("recorded", subnet=SUBNET) as lab:
         lab.down()  # what a run that was killed has left
