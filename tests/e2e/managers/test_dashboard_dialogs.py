@@ -63,6 +63,7 @@ def test_buttons_change_services_and_nodes(shop: Shop, view: View) -> None:
     assert {one["Who"] for one in entries} == {"user root"}
 
 
+@pytest.mark.variant(of="test_a_rollback_shows_the_volume_that_changes_first")
 def test_a_rollback_that_would_open_a_port_is_refused_in_its_question(
     shop: Shop, view: View
 ) -> None:
@@ -185,6 +186,7 @@ def asked(shop: Shop, tmp_path: Path) -> Iterator[Asked]:
     group.stack("volume", "rm", "--yes", *own)
 
 
+@pytest.mark.variant(of="test_a_rollback_shows_the_volume_that_changes_first")
 def test_scaling_and_draining_say_first_what_they_do_to_data(
     shop: Shop, view: View, asked: Asked
 ) -> None:

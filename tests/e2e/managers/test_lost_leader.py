@@ -14,6 +14,9 @@ pytestmark = pytest.mark.timeout(900)
 PROXY = "/stackyard/entry"
 
 
+@pytest.mark.variant(
+    of="test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_lost"
+)
 def test_the_next_leader_brings_back_certificates_and_data(group: ManagerGroup) -> None:
     lost, visitor = group.leader(), WORKERS[0]
     others = [f"h{host}" for host in HOSTS if host != lost]

@@ -119,6 +119,7 @@ def test_a_cluster_recovers_from_the_loss_of_two_managers(group: ManagerGroup, h
     assert group.write(kept) in group.written(group.asked)
 
 
+@pytest.mark.variant(of="test_a_cluster_recovers_from_the_loss_of_two_managers[kill]")
 def test_a_cluster_recovers_after_all_managers_were_killed(
     group: ManagerGroup, measure: Measure
 ) -> None:
@@ -152,6 +153,7 @@ def test_tasks_of_a_lost_worker_run_elsewhere(group: ManagerGroup, measure: Meas
     assert group.wait_running("shop_web", 1) == [moved]
 
 
+@pytest.mark.variant(of="test_the_leader_hands_over_only_to_a_manager_and_for_a_node_that_is_down")
 def test_a_manager_takes_over_for_a_worker_that_does_not_reach_the_leader(
     group: ManagerGroup,
 ) -> None:
@@ -161,6 +163,9 @@ def test_a_manager_takes_over_for_a_worker_that_does_not_reach_the_leader(
         wait_for("the workers' sessions", lambda: workers_ready(group))
 
 
+@pytest.mark.variant(
+    of="test_a_manager_that_starts_outside_its_certificate_waits_for_its_clock_to_be_set"
+)
 def test_the_only_manager_counts_no_node_as_down_that_its_clock_shuts_out(
     group: ManagerGroup,
 ) -> None:
@@ -185,7 +190,7 @@ def test_the_only_manager_counts_no_node_as_down_that_its_clock_shuts_out(
     wait_for("the workers' sessions", lambda: workers_ready(group))
 
 
-@pytest.mark.variant(of="test_the_only_manager_counts_no_node_as_down_that_its_clock_shuts_out")
+@pytest.mark.variant(of="test_a_leader_with_a_wrong_clock_hands_over_to_the_others_in_turn")
 def test_a_leader_whose_clock_is_months_ahead_costs_the_others_nothing(group: ManagerGroup) -> None:
     for host in MANAGERS:
         group.lab.give_clock(host)

@@ -4,6 +4,8 @@ import json
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from tests.e2e.conftest import Measure
 from tools.lab.cluster import lean, wait_for
 from tools.lab.manager_group import MANAGERS, WORKERS, ManagerGroup, healed
@@ -83,6 +85,7 @@ def test_a_worker_is_promoted_and_demoted(group: ManagerGroup, measure: Measure)
     wait_for("its copy of the state to be gone", lambda: not raft.exists())
 
 
+@pytest.mark.variant(of="test_a_worker_is_promoted_and_demoted")
 def test_the_leader_is_demoted_and_promoted_again(group: ManagerGroup) -> None:
     old = group.leader()
     there = {"constraints": [f"node.hostname==h{old}"]}
@@ -100,6 +103,7 @@ def test_the_leader_is_demoted_and_promoted_again(group: ManagerGroup) -> None:
     assert group.container_ids() == before
 
 
+@pytest.mark.variant(of="test_the_leader_can_leave")
 def test_a_manager_leaves_and_joins_again(group: ManagerGroup, measure: Measure) -> None:
     host = next(host for host in MANAGERS if host != group.leader())
     node_id = group.swarm_state(host)["NodeID"]
@@ -117,6 +121,7 @@ def test_a_manager_leaves_and_joins_again(group: ManagerGroup, measure: Measure)
     assert group.write(host) in group.written(group.leader())
 
 
+@pytest.mark.variant(of="test_a_node_that_left_can_be_removed_and_does_not_count_for_the_quorum")
 def test_a_new_manager_can_leave_at_once_without_costing_the_quorum(
     group: ManagerGroup,
 ) -> None:
@@ -166,6 +171,7 @@ def test_the_leader_can_leave(group: ManagerGroup) -> None:
     ]
 
 
+@pytest.mark.variant(of="test_no_member_is_removed_while_another_one_is_down")
 def test_a_dead_manager_can_be_removed_after_its_demotion(group: ManagerGroup) -> None:
     leader = group.asked = group.leader()
     dead = next(host for host in MANAGERS if host != leader)
@@ -189,6 +195,7 @@ def test_a_dead_manager_can_be_removed_after_its_demotion(group: ManagerGroup) -
         group.stack("cluster", "leave", "--force", host=dead)
 
 
+@pytest.mark.variant(of="test_no_member_is_removed_while_another_one_is_down")
 def test_a_demotion_that_would_lose_the_quorum_is_refused(group: ManagerGroup) -> None:
     leader = group.asked = group.leader()
     dead, other = (host for host in MANAGERS if host != leader)
@@ -271,6 +278,7 @@ def change_address(group: ManagerGroup, host: int, address: str) -> None:
     group.lab.enter(host, "ip", "address", "add", f"{address}/24", "dev", "eth0")
 
 
+@pytest.mark.variant(of="test_a_reported_address_is_used_until_the_state_changes")
 def test_a_manager_can_change_its_address(group: ManagerGroup) -> None:
     leader = group.asked = group.leader()
     host = next(host for host in MANAGERS if host != leader)

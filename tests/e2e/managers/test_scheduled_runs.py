@@ -5,6 +5,8 @@ import random
 import time
 from typing import Any
 
+import pytest
+
 from cluster.runtime.clock import SystemClock
 from stack.engine_api.timestamps import unix_time
 from tests.e2e.services.cron_services import job
@@ -19,6 +21,7 @@ def now_s() -> float:
     return SystemClock().now() / 1e9
 
 
+@pytest.mark.variant(of="test_leaders_lost_at_the_moment_of_a_run_start_it_neither_twice_nor_never")
 def test_a_leader_killed_at_the_moment_of_a_run_starts_it_neither_twice_nor_never(
     group: ManagerGroup, only_seed: int | None
 ) -> None:

@@ -82,6 +82,7 @@ def laptops(group: ManagerGroup, tmp_path: Path) -> Iterator[tuple[Laptop, Lapto
             group.stack("team", "rm", person["Name"])
 
 
+@pytest.mark.variant(of="test_a_person_deploys_under_their_name_until_removed")
 def test_colleagues_work_under_their_names_until_they_are_removed(
     group: ManagerGroup, laptops: tuple[Laptop, Laptop]
 ) -> None:
