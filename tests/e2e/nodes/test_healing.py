@@ -38,6 +38,9 @@ def steady(cluster: Cluster, service: str, replicas: int) -> None:
     wait_for(f"{service} to be steady", long_enough, pause_s=0.3)
 
 
+@pytest.mark.variant(
+    of="test_an_agent_catches_up_with_the_manager_and_the_engine_after_it_was_down"
+)
 def test_a_removed_container_is_replaced(cluster: Cluster, measure: Measure) -> None:
     cluster.deploy("shop", {"web": lean(replicas=3)})
     before = cluster.containers("shop_web")
@@ -246,6 +249,7 @@ def test_tasks_of_a_disconnected_worker_are_replaced(cluster: Cluster, measure: 
     steady(cluster, "shop_web", 3)
 
 
+@pytest.mark.variant(of="test_a_task_that_nothing_replaced_is_kept")
 def test_a_worker_that_was_away_keeps_the_tasks_that_nothing_replaced(cluster: Cluster) -> None:
     on_h2 = {"constraints": ["node.hostname == h2"]}
     services = {
@@ -288,6 +292,7 @@ def test_a_worker_that_was_away_keeps_the_tasks_that_nothing_replaced(cluster: C
 
 
 @pytest.mark.parametrize("is_watched", [True, False])
+@pytest.mark.variant(of="test_only_an_end_that_was_watched_without_a_signal_is_the_containers_own")
 def test_a_task_that_exits_with_0_as_its_engine_stops_is_lost(
     cluster: Cluster, is_watched: bool
 ) -> None:
@@ -332,6 +337,7 @@ def test_tasks_of_a_worker_whose_engine_was_killed_are_replaced(
     assert cluster.container_ids("shop_web") == {c.id for c in elsewhere}
 
 
+@pytest.mark.variant(of="test_containers_survive_killed_daemons_and_a_short_network_failure")
 def test_agents_killed_while_they_start_tasks_leave_no_duplicates(cluster: Cluster) -> None:
     rng = random.Random(1)
     on_workers = {"constraints": ["node.role == worker"]}
@@ -343,6 +349,7 @@ def test_agents_killed_while_they_start_tasks_leave_no_duplicates(cluster: Clust
     steady(cluster, "shop_web", 6)
 
 
+@pytest.mark.variant(of="test_tasks_of_a_worker_whose_engine_was_killed_are_replaced")
 def test_an_engine_killed_while_it_starts_tasks_gets_its_tasks_again_without_duplicates(
     cluster: Cluster,
 ) -> None:

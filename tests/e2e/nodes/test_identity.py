@@ -195,6 +195,7 @@ def test_a_root_rotation_continues_under_a_new_leader(managers: Cluster, measure
     assert all_manage(cluster, MANAGER)
 
 
+@pytest.mark.variant(of="test_a_locked_manager_needs_its_key_while_its_tasks_continue")
 def test_one_locked_manager_does_not_stop_the_others(managers: Cluster) -> None:
     cluster = managers
     said = cluster.docker("swarm", "update", "--autolock=true").stdout

@@ -1,5 +1,7 @@
 """Hosts join the cluster with a token, leave it, and join again."""
 
+import pytest
+
 from tests.e2e.conftest import Measure
 from tools.lab.cluster import HOSTS, MANAGER, WORKERS, Cluster, lean, wait_for
 
@@ -47,6 +49,7 @@ def test_an_invalid_token_is_refused_and_changes_nothing(cluster: Cluster) -> No
     cluster.stack(*join(cluster, token), host=JOINING)
 
 
+@pytest.mark.variant(of="test_a_token_is_not_sent_to_another_cluster")
 def test_the_token_of_another_cluster_is_refused(cluster: Cluster) -> None:
     for host in WORKERS:
         cluster.stack("cluster", "leave", host=host)
@@ -62,6 +65,7 @@ def test_the_token_of_another_cluster_is_refused(cluster: Cluster) -> None:
     assert cluster.swarm_state(2)["NodeID"] not in [n["ID"] for n in here]
 
 
+@pytest.mark.variant(of="test_an_invalid_token_is_refused_and_changes_nothing")
 def test_a_rotated_token_is_refused(cluster: Cluster) -> None:
     old = cluster.token()
     cluster.stack("cluster", "leave", host=JOINING)
@@ -81,6 +85,7 @@ def test_a_second_init_and_a_second_join_change_nothing(cluster: Cluster) -> Non
     assert len(cluster.api("GET", "/nodes")) == len(HOSTS)
 
 
+@pytest.mark.variant(of="test_an_unreachable_manager_is_reported")
 def test_joining_an_unreachable_manager_is_an_error(cluster: Cluster, measure: Measure) -> None:
     token = cluster.token()
     cluster.stack("cluster", "leave", host=JOINING)
@@ -158,6 +163,7 @@ def test_a_ready_node_is_removed_only_with_force_and_then_refused(cluster: Clust
     cluster.wait_running("shop_web", 4)
 
 
+@pytest.mark.variant(of="test_a_manager_leaves_only_with_force_and_its_cluster_can_be_restored")
 def test_a_worker_can_leave_although_no_manager_responds(
     cluster: Cluster, measure: Measure
 ) -> None:
@@ -206,6 +212,7 @@ def test_a_manager_leaves_only_with_force_and_its_cluster_can_be_restored(cluste
     cluster.wait_for_node(3, "ready")  # it has never left
 
 
+@pytest.mark.variant(of="test_leaving_removes_all_state")
 def test_a_host_that_left_stays_out_after_a_restart_of_stackd(cluster: Cluster) -> None:
     cluster.stack("cluster", "leave", host=JOINING)
     cluster.lab.kill_stackd(JOINING)

@@ -1,5 +1,7 @@
 """Nodes are drained and paused, and tasks placed by labels, constraints and resources."""
 
+import pytest
+
 from tests.e2e.conftest import Measure
 from tools.lab.cluster import Cluster, idle, lean, wait_for
 
@@ -68,6 +70,7 @@ def test_reloaded_engine_labels_count_at_once(cluster: Cluster) -> None:
     assert container.host == 3
 
 
+@pytest.mark.variant(of="test_tasks_are_placed_by_labels_and_constraints")
 def test_constraints_on_host_name_and_role_are_applied(cluster: Cluster) -> None:
     def at(*constraints: str) -> object:
         return lean(replicas=2, placement={"constraints": list(constraints)})
