@@ -9,6 +9,7 @@ import click
 from cluster.daemon.interpreter import process_settings
 from cluster.daemon.settings import command_line
 from cluster.daemon.settings.config import DEFAULT_ENGINE, DEFAULT_NETWORK_SOCKET
+lazy from cluster.network.netd_process import NetworkProcess  # --help does not need it
 
 DEFAULT_STATE_DIR = Path("/var/lib/stackyard/netd")
 DEFAULT_PLUGIN_SOCKET = Path("/run/docker/plugins/stackyard.sock")
@@ -60,8 +61,6 @@ def netd(
     if not engine.startswith("unix:///"):
         raise click.BadParameter(f"{engine!r} is not unix:///PATH", param_hint="--engine")
     process_settings.prepare_process(log_level)
-    from cluster.network.netd_process import NetworkProcess  # --help does not need it
-
     with command_line.errors_printed("stack-netd"):
         process = NetworkProcess(
             state_dir=state_dir.absolute(),

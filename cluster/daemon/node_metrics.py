@@ -7,7 +7,7 @@ import asyncio
 import os
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from cluster.api.convert.metrics import service_labels
 from cluster.api.transport.tls_files import TlsFiles
@@ -26,9 +26,7 @@ from cluster.runtime.clock import Clock
 from cluster.runtime.loop_watch import LoopWatch
 from cluster.system.open_files import file_limit
 from stack.version import package_version
-
-if TYPE_CHECKING:
-    from cluster.daemon.roles.manager_role import ManagerRole
+lazy from cluster.daemon.roles.manager_role import ManagerRole
 
 NETWORKS_INTERVAL_S: Final = 10.0
 """stack-netd reads the counters from the kernel, network by network, and answers DNS meanwhile."""

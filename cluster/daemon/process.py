@@ -11,7 +11,6 @@ import secrets
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -77,10 +76,8 @@ from cluster.runtime.task_group import TaskGroup, unavailable_after, wait_at_mos
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
 from stack.version import package_version
-
-if TYPE_CHECKING:
-    from cluster.daemon.roles.manager_role import ManagerRole
-
+lazy from cluster.daemon.roles.manager_role import ManagerRole
+lazy from cluster.replication.backup_file import decrypt_backup, encrypt_backup
 
 JOIN_TIMEOUT_S = 20.0
 STABLE_AFTER_S = 60.0
@@ -401,8 +398,6 @@ class NodeProcess:
             return kept
 
     async def backup(self, passphrase: str) -> bytes:
-        from cluster.replication.backup_file import encrypt_backup
-
         state = self.replica().view()
         # deriving the key takes a while
         return await asyncio.to_thread(encrypt_backup, state, passphrase, self.now())
@@ -410,8 +405,6 @@ class NodeProcess:
     async def restore(
         self, request: local_node.RestoreRequest, content: bytes | local_node.ReadBackup
     ) -> NodeId:
-        from cluster.replication.backup_file import decrypt_backup
-
         async with self._changing:
             if self._member is not None or self._locked is not None:
                 raise local_node.already_in_swarm()

@@ -4,7 +4,7 @@ import asyncio
 import os
 import sys
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 from click.core import ParameterSource
@@ -15,9 +15,10 @@ from cluster.daemon.settings.command_line import errors_printed, version_option
 from cluster.daemon.settings.options import daemon_config, daemon_options
 from cluster.system.heap import heap
 from stack.help_layout import SectionedGroup
-
-if TYPE_CHECKING:
-    from cluster.features.interface import Feature
+lazy from cluster.daemon.feature_list import FEATURES  # a worker does not need them
+lazy from cluster.daemon.node_setup_list import NODE_SETUPS
+lazy from cluster.daemon.process import NodeProcess  # --help does not need it
+lazy from cluster.features.interface import Feature
 
 TRIM_INTERVAL_S = 5.0
 SWITCH_INTERVAL_S = 0.00005
@@ -61,16 +62,11 @@ def stackd(ctx: click.Context, /, *, log_level: str, **options: Any) -> None:
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
     with errors_printed("stackd"):
-        from cluster.daemon.node_setup_list import NODE_SETUPS
-        from cluster.daemon.process import NodeProcess  # --help does not need it
-
         process = NodeProcess(config, NODE_SETUPS, _load_features)
         asyncio.run(run_process(process.run, TRIM_INTERVAL_S))
 
 
 def _load_features() -> Sequence[Feature]:
-    from cluster.daemon.feature_list import FEATURES  # a worker does not need them
-
     return FEATURES
 
 

@@ -7,6 +7,8 @@ show the value of an environment variable.
 import re
 from collections.abc import Iterator
 from typing import Final
+lazy import base64  # `stack` starts faster without it
+lazy import ipaddress  # `stack` starts faster without it
 
 import msgspec
 
@@ -29,6 +31,7 @@ from cluster.model.units import MILLISECOND_NS
 from cluster.rules.images import image_problems
 from cluster.rules.problem import Problem, of_error, unplaced
 from stack.engine_api.backup_policy import without_policy
+lazy from cluster.model.tasks import task_templates  # `stack` starts faster without it
 
 CONTAINER: Final = "TaskTemplate.ContainerSpec"
 
@@ -92,8 +95,6 @@ def _of_mounts(mounts: tuple[Mount, ...]) -> Iterator[Problem]:
 
 def _of_template(place: str, text: str) -> Iterator[Problem]:
     if "{{" in text:
-        from cluster.model.tasks import task_templates  # `stack` starts faster without it
-
         try:
             task_templates.check(text, place)
         except InvalidArgument as error:
@@ -140,8 +141,6 @@ def _of_host(place: str, entry: str) -> Iterator[Problem]:
 
 def ip_version(text: str) -> int:
     """Return 4 or 6 for an IP address, 0 for any other text."""
-    import ipaddress  # `stack` starts faster without it
-
     try:
         return ipaddress.ip_address(text).version
     except ValueError:
@@ -169,8 +168,6 @@ def _of_health_check(check: HealthCheck) -> Iterator[Problem]:
 
 
 def _of_seccomp(options: SeccompOptions) -> Iterator[Problem]:
-    import base64  # `stack` starts faster without it
-
     place = f"{CONTAINER}.Privileges.Seccomp"
     if options.mode not in _SECCOMP_MODES:
         modes = ", ".join(filter(None, _SECCOMP_MODES))

@@ -5,14 +5,13 @@ from collections.abc import Iterator
 
 from cluster.rules.problem import Problem
 from stack.engine_api.well_known import PLAIN_IMAGE
+lazy from cluster.model.images.image_origin import IMAGE
 
 
 def image_problems(place: str, image: str) -> Iterator[Problem]:
     """Yield the problem of a text that names no image."""
     if re.fullmatch(PLAIN_IMAGE, image):
         return
-    from cluster.model.images.image_origin import IMAGE
-
     if not image:
         yield Problem(place, "image reference must be provided")
     elif not IMAGE.fullmatch(image):

@@ -4,7 +4,10 @@
 """
 
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
+
+# `stack` starts faster without it.
+lazy from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 
 from cluster.model.networks.network import (
     MAX_MTU,
@@ -18,9 +21,6 @@ from cluster.rules.problem import Problem, shown, unplaced
 from cluster.rules.spec_forms import NAME
 from stack.engine_api.port_limits import ADDRESS_OPTION, bound_address
 from stack.engine_api.well_known import PREDEFINED_NETWORKS
-
-if TYPE_CHECKING:
-    from ipaddress import IPv4Network, IPv6Network
 
 _MORE_BITS_OF_IPV6: Final = 128 - 32  # a prefix that is this much longer holds as many addresses
 
@@ -74,8 +74,6 @@ def network_problems(spec: NetworkSpec) -> Iterator[Problem]:
 
 def _of_ipv6(configs: Sequence[IpamConfig]) -> Iterator[Problem]:
     """Check the IPv6 subnet; its range must hold an address for each one of the IPv4 subnet."""
-    import ipaddress
-
     numbers = [number for number, config in enumerate(configs) if ":" in config.subnet]
     if len(numbers) > 1:
         text = "one IPv6 subnet per network; leave out all but one"
@@ -86,13 +84,13 @@ def _of_ipv6(configs: Sequence[IpamConfig]) -> Iterator[Problem]:
     place = f"IPAM.Config[{numbers[0]}]"
     ipv4 = next((one.subnet for one in configs if one.subnet and ":" not in one.subnet), "")
     try:
-        subnet = ipaddress.IPv6Network(config.subnet, strict=False)
-        ip_range = ipaddress.IPv6Network(config.ip_range or config.subnet, strict=False)
-        longest = ipaddress.IPv4Network(ipv4, strict=False).prefixlen if ipv4 else MAX_PREFIX_LENGTH
+        subnet = IPv6Network(config.subnet, strict=False)
+        ip_range = IPv6Network(config.ip_range or config.subnet, strict=False)
+        longest = IPv4Network(ipv4, strict=False).prefixlen if ipv4 else MAX_PREFIX_LENGTH
     except ValueError:  # `_of_range` reports it
         return
     if "%" in config.subnet + config.ip_range or any(
-        subnet.overlaps(ipaddress.IPv6Network(other)) for other in _SPECIAL_IPV6
+        subnet.overlaps(IPv6Network(other)) for other in _SPECIAL_IPV6
     ):
         text = f"{shown(config.subnet)} cannot be routed: use a unique local subnet, in fd00::/8"
         yield Problem(f"{place}.Subnet", text, "limit")
@@ -104,14 +102,12 @@ def _of_ipv6(configs: Sequence[IpamConfig]) -> Iterator[Problem]:
 
 
 def _of_range(place: str, config: IpamConfig) -> Iterator[Problem]:
-    import ipaddress  # `stack` starts faster without it
-
     if not config.subnet:
         if config.gateway or config.ip_range or config.auxiliary_addresses:
             yield Problem(f"{place}.Subnet", "required with a gateway or a range")
         return
     try:
-        subnet = ipaddress.ip_network(config.subnet, strict=False)
+        subnet = ip_network(config.subnet, strict=False)
     except ValueError as error:
         yield Problem(f"{place}.Subnet", f"invalid subnet: {error}")
         return
@@ -130,10 +126,8 @@ def _of_part(
     place: str, text: str, subnet: IPv4Network | IPv6Network, *, is_range: bool = False
 ) -> Iterator[Problem]:
     """Check an address or a range of them."""
-    import ipaddress
-
     try:
-        part = ipaddress.ip_network(text if is_range else ipaddress.ip_address(text), strict=False)
+        part = ip_network(text if is_range else ip_address(text), strict=False)
     except ValueError as error:
         yield Problem(place, str(error))
         return

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 from typing import Final, Literal
+lazy import difflib  # most requests have no such word
 
 import msgspec
 
@@ -85,8 +86,6 @@ def shown(text: str) -> str:
 
 def suggestion(word: str, known: Iterable[str]) -> str:
     """Return the end of a message about an unknown word: the nearest known one, or all."""
-    import difflib  # most requests have no such word
-
     known = list(known)
     near = difflib.get_close_matches(word[:_SHOWN], known, n=1)
     return f"did you mean {near[0]}?" if near else f"known are {', '.join(known)}"

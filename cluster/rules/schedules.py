@@ -16,6 +16,7 @@ from cluster.model.units import SECOND_NS
 from cluster.rules.extensions import PLACE
 from cluster.rules.problem import Problem
 from stack.engine_api.extensions import Extensions
+lazy from cluster.model.services.cron import schedule_problem  # `stack` starts faster without it
 
 _LONGEST_RUN_NS: Final = 366 * 24 * 3600 * SECOND_NS
 """The highest time limit, which is also the longest interval of ``@every``."""
@@ -23,11 +24,10 @@ _LONGEST_RUN_NS: Final = 366 * 24 * 3600 * SECOND_NS
 
 def schedule_problems(schedule: str) -> Iterator[Problem]:
     """Yield what is wrong with the value of ``x-stack.schedule``."""
-    if schedule:
-        from cluster.model.services.cron import schedule_problem  # `stack` starts faster without it
-
-        if problem := schedule_problem(schedule):
-            yield Problem(f"{PLACE}.schedule", problem, "limit")
+    if not schedule:
+        return
+    if problem := schedule_problem(schedule):
+        yield Problem(f"{PLACE}.schedule", problem, "limit")
 
 
 def time_limit_problems(extensions: Extensions) -> Iterator[Problem]:
@@ -56,8 +56,6 @@ def label_problem(spec: ServiceSpec) -> str:
     schedule = schedule_of(spec.labels)
     if schedule is None or schedule.is_own:
         return ""
-    from cluster.model.services.cron import schedule_problem
-
     if problem := schedule_problem(schedule.text):
         return f"{CRONJOB}schedule: {problem}"
     policy = spec.task_template.restart_policy

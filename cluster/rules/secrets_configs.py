@@ -10,6 +10,7 @@ from cluster.model.services.secrets_configs import ConfigSpec, SecretSpec
 from cluster.rules.problem import Problem, of_error, unplaced
 from stack.engine_api.project_files import ARCHIVE_LABEL, MOST_BYTES, unpack
 from stack.engine_api.text_files import SAVE_AS_UTF_8
+lazy from cluster.model.tasks.task_templates import check_file  # `stack` starts faster without it
 
 _MAX_NAME_LENGTH: Final = 255
 _LIMITS_BYTES: Final = {"secret": 512_000, "config": 1_024_000}
@@ -46,10 +47,6 @@ def secret_or_config_problems(spec: SecretSpec | ConfigSpec) -> Iterator[Problem
     if templating == _TEMPLATING and _WIDE_ACTION in spec.data:
         yield Problem("Data", f"is a template in UTF-16, which is not filled in: {SAVE_AS_UTF_8}")
     elif templating == _TEMPLATING:
-        from cluster.model.tasks.task_templates import (
-            check_file,  # `stack` starts faster without it
-        )
-
         try:
             check_file(spec.data, "Data", is_secret=kind == "secret")
         except InvalidArgument as error:

@@ -15,6 +15,7 @@ import re
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import Final
+lazy import ipaddress  # `stack` starts faster without it
 
 import msgspec
 from msgspec.structs import replace
@@ -52,6 +53,8 @@ from stack.engine_api.extensions import (
 )
 from stack.engine_api.extensions import container_problems as setting_problems
 from stack.engine_api.well_known import EXTENSION_LABEL, PREDEFINED_NETWORKS
+lazy from cluster.model.nodes.constraint import parse  # `stack` starts faster without it
+lazy from cluster.model.tasks.hooks import step_spec  # `stack` starts faster without it
 
 MAX_NAME_LENGTH: Final = 200
 """With the IDs of a node and a task, a container's name still has no more than DNS can carry."""
@@ -196,8 +199,6 @@ def _of_task_count(place: str, number: int | None) -> Iterator[Problem]:
 
 def _of_placement(placement: Placement) -> Iterator[Problem]:
     for number, text in enumerate(placement.constraints):
-        from cluster.model.nodes.constraint import parse  # `stack` starts faster without it
-
         try:
             parse(text)
         except InvalidArgument as error:
@@ -379,8 +380,6 @@ def _of_port_settings(
 
 
 def _of_allowed(place: str, settings: PortExtensions, port: PortConfig) -> Iterator[Problem]:
-    import ipaddress  # `stack` starts faster without it
-
     if settings.host_ips != LOOPBACK_ONLY:
         text = 'must be ["127.0.0.1"] beside allow; addresses go into allow_at'
         yield Problem(f"{place}.host_ips", text)
@@ -440,8 +439,6 @@ def fixed_address_problem(spec: ServiceSpec) -> str:
 
 def subnet_problems(spec: ServiceSpec, subnets: Mapping[str, str]) -> Iterator[Problem]:
     """Yield the fixed addresses of tasks that are outside the subnets, which are given by name."""
-    import ipaddress  # `stack` starts faster without it
-
     try:
         networks = {} if fixed_address_problem(spec) else decode_extensions(spec.labels).networks
     except InvalidArgument:  # `service_problems` has reported it
@@ -471,8 +468,6 @@ def _of_hooks(extensions: Extensions, template: TaskSpec) -> Iterator[Problem]:
 
 def _of_step(place: str, step: PreStartStep, template: TaskSpec) -> Iterator[Problem]:
     """Check a step's own settings like a service's. The inherited ones are checked already."""
-    from cluster.model.tasks.hooks import step_spec  # `stack` starts faster without it
-
     for member, text in setting_problems(step.container):
         yield Problem(f"{place}.container.{member}", text, "limit")
     yield from _of_variables(place, step.environment)

@@ -6,6 +6,7 @@ of all stacks (`cluster.allocator`, `cluster.store.transaction`).
 
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
+lazy import ipaddress  # few stacks name a subnet
 
 import msgspec
 
@@ -17,6 +18,10 @@ from cluster.rules.services import service_problems, subnet_problems
 from cluster.rules.value_checks import readable, value_problems
 from stack.engine_api.extensions import EVERY_ADDRESS
 from stack.engine_api.port_limits import Membership, port_limit, port_policy
+
+# Many stacks have no secrets or configs.
+lazy from cluster.model.services.secrets_configs import ConfigSpec, SecretSpec
+lazy from cluster.rules.secrets_configs import secret_or_config_problems
 
 Json = Mapping[str, Any]
 Found = Iterator[tuple[str, int, Problem]]
@@ -69,11 +74,6 @@ def stack_problems(requests: Mapping[str, Iterable[Json]], present: Iterable[Jso
 def _spec_type(kind: str) -> Any:
     if kind in {"network", "service"}:
         return NetworkSpec if kind == "network" else ServiceSpec
-    from cluster.model.services.secrets_configs import (  # many stacks have none
-        ConfigSpec,
-        SecretSpec,
-    )
-
     return SecretSpec if kind == "secret" else ConfigSpec
 
 
@@ -82,8 +82,6 @@ def _problems(spec: Any, former: Json | None) -> Iterator[Problem]:
         return network_problems(spec)
     if isinstance(spec, ServiceSpec):
         return service_problems(spec, msgspec.convert(former, ServiceSpec) if former else None)
-    from cluster.rules.secrets_configs import secret_or_config_problems  # many stacks have none
-
     return secret_or_config_problems(spec)
 
 
@@ -127,8 +125,6 @@ def _of_subnets(
     version: int, networks: Mapping[int, NetworkSpec], services: Mapping[int, ServiceSpec]
 ) -> Found:
     """Check that subnets do not overlap, and that fixed addresses are in them."""
-    import ipaddress  # few stacks name a subnet
-
     parse = ipaddress.IPv4Network if version == 4 else ipaddress.IPv6Network
     given = []
     for number, network in networks.items():

@@ -5,14 +5,12 @@ What they need is imported when they run, as the daemon starts faster without it
 
 import os
 import sys
-from typing import TYPE_CHECKING
 
 import click
 
 from cluster.daemon.settings.command_line import errors_printed
-
-if TYPE_CHECKING:
-    from cluster.daemon.install.installation import Installation
+lazy from cluster.daemon.install.installation import Installation
+lazy from cluster.errors import PermissionDenied
 
 
 @click.command(
@@ -55,9 +53,6 @@ def uninstall(*, purge: bool, force: bool, yes: bool) -> None:
 
 
 def _installation(command: str) -> Installation:
-    from cluster.daemon.install.installation import Installation
-    from cluster.errors import PermissionDenied
-
     if os.geteuid() != 0:
         raise PermissionDenied(f"only root can do this: sudo {sys.argv[0]} {command}")
     return Installation()

@@ -21,6 +21,12 @@ from cluster.runtime.clock import Clock
 from cluster.store.audit_log import record
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+lazy from cluster.replication.bootstrap import (  # workers do not need it
+    create_cluster,
+    create_joiner,
+    is_alone,
+    restart_alone,
+)
 
 _PAIR: Final = 2
 _AFTER_ALL_ENTRIES: Final = (2**63, 0)
@@ -50,8 +56,6 @@ def write_member(
         )
     try:
         if membership.role == "manager":
-            from cluster.replication.bootstrap import create_cluster, create_joiner  # not workers
-
             if initial is None:
                 create_joiner(state_dir.raft)
             else:
@@ -83,8 +87,6 @@ def write_alone(
     Returns:
         The manager's membership from now on.
     """
-    from cluster.replication.bootstrap import restart_alone
-
     generation = next_generation(generation_of(membership.raft_id), clock.now())
     new_raft_id = first_id(generation)
 
@@ -124,8 +126,6 @@ def settled(state_dir: StateDir, lock: NodeLock) -> Membership:
     membership = state_dir.load()
     assert membership is not None, "only a member has a state to settle"
     if fresh := membership.next_raft_id:
-        from cluster.replication.bootstrap import is_alone
-
         membership = msgspec.structs.replace(membership, next_raft_id=0)
         if is_alone(state_dir.raft, fresh, lock):
             membership = msgspec.structs.replace(membership, raft_id=fresh)

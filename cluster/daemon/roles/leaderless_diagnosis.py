@@ -5,7 +5,7 @@
 
 import asyncio
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -24,9 +24,7 @@ from cluster.rpc import methods
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import Empty
 from cluster.runtime.task_group import results_of
-
-if TYPE_CHECKING:
-    from cluster.replication.replicated_store import ReplicatedStore
+lazy from cluster.replication.replicated_store import ReplicatedStore
 
 _START: Final = "start stackd there; if it is locked: 'stack cluster unlock' on it"
 _SILENT: Final = "it accepts connections and sends no response"

@@ -12,7 +12,6 @@ import asyncio
 import contextlib
 import errno
 import os
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -36,8 +35,9 @@ from cluster.runtime.log import log
 from cluster.runtime.state_waits import wait_for_state
 from cluster.runtime.task_group import TaskGroup, errors_in
 
-if TYPE_CHECKING:
-    from cluster.daemon.roles.manager_role import ManagerRole
+# Workers do not need the scheduler, the orchestrator and the replicated log.
+lazy from cluster.daemon.roles.manager_role import ManagerRole
+lazy from cluster.replication.bootstrap import create_joiner
 
 FILE_KEY = "key"
 GOODBYE_TIMEOUT_S = 10.0
@@ -173,9 +173,6 @@ class Member:
         return known or self.worker.session.leader_addr
 
     def _new_manager(self) -> ManagerRole:
-        # imported late: workers do not need the scheduler and the orchestrator
-        from cluster.daemon.roles.manager_role import ManagerRole
-
         manager = ManagerRole(
             self._context,
             self.membership,
@@ -324,8 +321,6 @@ class Member:
 
         This also enables the rule in sudoers that lets a user reach a manager's socket.
         """
-        from cluster.replication.bootstrap import create_joiner  # as in `_new_manager`
-
         create_joiner(self._state_dir.raft, self._lock)
         switch_sudo_rule(self._context.config.socket, is_manager=True)
         self.membership = msgspec.structs.replace(self.membership, role="manager", raft_id=raft_id)

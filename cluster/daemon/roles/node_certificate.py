@@ -6,7 +6,6 @@
 
 import asyncio
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -25,9 +24,7 @@ from cluster.rpc import methods
 from cluster.rpc.messages import RenewCertificateRequest
 from cluster.runtime.log import log
 from cluster.system.durable_files import lacks_room
-
-if TYPE_CHECKING:
-    from cluster.daemon.roles.manager_role import ManagerRole
+lazy from cluster.daemon.roles.manager_role import ManagerRole
 
 RENEW_TIMEOUT_S = 10.0
 ROTATION_SPREAD_S = 0.5

@@ -1,6 +1,8 @@
 """Registry credentials with which nodes pull the image of a service."""
 
 from typing import Any
+lazy import base64  # `stack` starts faster without them
+lazy import binascii
 
 import msgspec
 
@@ -38,9 +40,6 @@ def decode_registry_auth(encoded: str) -> dict[str, Any]:
     Raises:
         InvalidArgument: it is not base64 of a JSON object; the message does not contain it.
     """
-    import base64  # `stack` starts faster without them
-    import binascii
-
     text = encoded.translate(_URL_SAFE).rstrip("=")
     try:
         data = base64.b64decode(text + "=" * (-len(text) % 4), validate=True)

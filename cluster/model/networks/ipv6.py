@@ -7,6 +7,7 @@ IPv6 address ends with the bits of its IPv4 address, so nothing more is allocate
 import functools
 import ipaddress
 from typing import TYPE_CHECKING, Final
+lazy import hashlib  # `stack` starts faster without it
 
 from cluster.model.ids import NetworkId
 from cluster.model.networks.encryption import vxlan_id
@@ -90,8 +91,6 @@ def named_by(spec: TaskSpec, network_name: str) -> str:
 
 def unique_local(network_id: NetworkId) -> Ipv6Subnet:
     """Return a /64 whose global ID (RFC 4193) is computed from the ID of a network."""
-    import hashlib  # `stack` starts faster without it
-
     prefix = b"\xfd" + hashlib.sha256(network_id.encode()).digest()[:5]
     subnet = ipaddress.IPv6Network((prefix.ljust(16, b"\0"), 64))
     return Ipv6Subnet(subnet=str(subnet), gateway=str(subnet[1]), ip_range=str(subnet))

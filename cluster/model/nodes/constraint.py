@@ -7,13 +7,12 @@ to case. A missing label counts as empty. An unknown key matches no node with ei
 import re
 from collections.abc import Iterable
 from functools import lru_cache
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy import ipaddress  # `stack` starts faster without it
 
 from cluster.errors import InvalidArgument
 from cluster.model.spec_struct import Labels, ObjectStruct
-
-if TYPE_CHECKING:  # `stack` only parses, and starts faster without it
-    from cluster.model.nodes.node import Node
+lazy from cluster.model.nodes.node import Node  # `stack` only parses, and starts faster without it
 
 _CACHED_CONSTRAINTS: Final = 4096  # the scheduler parses the same few texts repeatedly
 
@@ -40,8 +39,6 @@ class Constraint(ObjectStruct, frozen=True, kw_only=True, gc=False):
         return found is not None and (found.lower() == self.value.lower()) is self.is_equal
 
     def _matches_address(self, addr: str) -> bool:
-        import ipaddress  # `stack` starts faster without it
-
         try:
             network = ipaddress.ip_network(self.value, strict=False)
         except ValueError:

@@ -9,6 +9,9 @@ import re
 from contextlib import suppress
 from datetime import UTC, datetime, tzinfo
 from typing import Final
+lazy from zoneinfo import ZoneInfo
+
+lazy from cronsim import CronSim, CronSimError  # few clusters have schedules
 
 from cluster.model.units import SECOND_NS, Timestamp
 from stack.engine_api.durations import stored_interval_s
@@ -127,8 +130,6 @@ def time_of_stamp(stamp: str) -> Timestamp:
 
 
 def _next_s(fields: str, zone: tzinfo, after_s: int) -> int:
-    from cronsim import CronSim, CronSimError  # few clusters have schedules
-
     try:
         for moment in CronSim(fields, datetime.fromtimestamp(after_s, zone)):
             if moment.timestamp() > after_s:  # in a repeated hour, cronsim starts in the first pass
@@ -148,8 +149,6 @@ def _interval_s(text: str) -> int:
 
 
 def _zone(name: str) -> tzinfo:
-    from zoneinfo import ZoneInfo
-
     try:
         if name[:1].isupper():  # "localtime" would differ between managers
             return UTC if name == "UTC" else ZoneInfo(name)

@@ -20,6 +20,9 @@ from cluster.model.volumes.volume import LOCAL_DRIVERS, is_own
 from stack.engine_api.host_paths import PATH_LABEL
 from stack.engine_api.well_known import SCRATCH, SHARED, VOLUME_LABEL
 
+# `stack` starts faster without this import.
+lazy from cluster.model.tasks.task_templates import NAMES, fill, task_data
+
 _SIMPLE: Final = re.compile(r"\{\{ *(\.Task\.Slot|\.Service\.Name|\.Service\.ID) *\}\}")
 
 
@@ -268,9 +271,6 @@ def _labels(mount: Mount) -> Labels:
 
 def _filled(source: str, values: Mapping[str, str], labels: Labels, unknown: str = "") -> str:
     """Fill a template; `unknown` stands for the names that have none of the `values`."""
-    # `stack` starts faster without this import.
-    from cluster.model.tasks.task_templates import NAMES, fill, task_data
-
     all_values = {**dict.fromkeys(NAMES, unknown), **values}
     try:
         return fill(source, "volume", task_data(all_values, labels))

@@ -11,6 +11,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+lazy import yaml  # most nodes never need it
+
 from cluster.engine.directory_trees import ENVIRONMENT
 from stack.engine_api.host_paths import PLACEHOLDERS
 
@@ -57,8 +59,6 @@ def _read_paths(directory: Path) -> Iterator[Path]:
 
 def _values_in(file: Path) -> Iterator[str]:
     """Yield the values of `_KEYS_OF_FILES`. The file is only scanned, so any tag is accepted."""
-    import yaml  # most nodes never need it
-
     with contextlib.suppress(OSError, yaml.YAMLError):
         if not file.is_file() or file.stat().st_size > _MAX_YAML_BYTES:
             return
