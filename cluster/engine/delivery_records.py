@@ -14,14 +14,17 @@ All functions block. Their argument `top` is the directory with the files of a v
 
 import contextlib
 import errno
-import fcntl
 import os
 import re
 from pathlib import Path
 from typing import Final
 
 from cluster.runtime.log import log
-from cluster.system.durable_files import closing_descriptor
+from cluster.system.durable_files import (
+    locked_directory,
+    open_directory,
+    sync_entries,
+)
 from stack.engine_api.volume_markers import (
     NEW_RECORD_FILE,
     RECORD_FILE,
@@ -67,12 +70,11 @@ def write_beside(top: Path, data: bytes, *, is_new: bool) -> None:
     record_id = os.urandom(_ID_BYTES).hex()
     path = present or top.with_name(RECORD_PREFIX + record_id)
     try:
-        with closing_descriptor(_opened(top.parent)) as directory:
+        with open_directory(top.parent) as directory:
             write_record(directory, path.name, data, like=top.stat())
         if present is None:
             os.setxattr(top, RECORD_ID_ATTRIBUTE, record_id.encode())
-            with closing_descriptor(_opened(top)) as directory:
-                os.fsync(directory)  # before the caller removes the record inside
+            sync_entries(top)  # before the caller removes the record inside
     finally:
         _remove_all_but(top, record_beside(top))
 
@@ -93,10 +95,9 @@ def put_record_inside(top: Path) -> None:
         return
     with (
         log.warning_on(OSError, event="cannot put the record of deliveries into a volume"),
-        closing_descriptor(_opened(top.parent)) as lock,
-        closing_descriptor(_opened(top)) as directory,
+        locked_directory(top.parent),  # as deliveries do
+        open_directory(top) as directory,
     ):
-        fcntl.flock(lock, fcntl.LOCK_EX)  # as deliveries do
         beside = record_to_carry(top)
         if beside is None:
             return
@@ -139,7 +140,3 @@ def _remove_all_but(top: Path, kept: Path | None) -> None:
     for path in top.parent.glob(f"{RECORD_PREFIX}*"):
         if path != kept:
             path.unlink(missing_ok=True)
-
-
-def _opened(directory: Path) -> int:
-    return os.open(directory, os.O_RDONLY | os.O_DIRECTORY)

@@ -14,7 +14,7 @@ from typing import Final
 
 from cluster.errors import Unavailable
 from cluster.system import libc
-from cluster.system.durable_files import closing_descriptor
+from cluster.system.durable_files import closing_descriptor, open_directory
 
 ENVIRONMENT: Final = {"PATH": os.defpath, "LC_ALL": "C"}
 """Of the programs that work on volumes."""
@@ -76,7 +76,7 @@ def write_out(directory: Path) -> None:
     Raises:
         OSError: something could not be written.
     """
-    with closing_descriptor(os.open(directory, os.O_RDONLY | os.O_DIRECTORY)) as descriptor:
+    with open_directory(directory) as descriptor:
         libc.syncfs(descriptor, directory)
 
 

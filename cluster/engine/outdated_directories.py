@@ -13,16 +13,15 @@ the others in its subdirectory. If no volume has a link, the marker is in the di
 """
 
 import contextlib
-import fcntl
 import os
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
 from cluster.engine.directory_trees import copy_access, held_open, write_out
 from cluster.engine.volume_directory import note_directory, own_directory
 from cluster.errors import FailedPrecondition
-from cluster.system.durable_files import closing_descriptor
+from cluster.system.durable_files import locked_directory
 from stack.engine_api.host_paths import PLACEHOLDERS
 from stack.engine_api.volume_markers import (
     NEW_LINK,
@@ -65,7 +64,7 @@ def put_away(top: Path) -> None:
     Raises:
         FailedPrecondition: as for `own_directory`, or the subdirectory has earlier files.
     """
-    with _locked(top.parent):
+    with locked_directory(top.parent):
         if not is_put_away(top):
             with own_directory(top) as directory:
                 _move_down(top, directory)
@@ -103,7 +102,7 @@ def bring_back(top: Path) -> None:
     """
     if not (top.is_symlink() and top.is_dir()):
         return
-    with _locked(top.parent):
+    with locked_directory(top.parent):
         if is_put_away(top):
             check_way_back(top)
             _link(top, top.readlink().parent)
@@ -134,7 +133,7 @@ def put_away_around(source: Path) -> Path | None:
 
 def bring_back_for_bind(directory: Path, tops: Iterable[Path]) -> None:
     """Bring back the files of a directory that a user mounts again; `tops` are of all volumes."""
-    with held_open(directory.resolve()) as opened, _locked(opened):
+    with held_open(directory.resolve()) as opened, locked_directory(opened):
         (opened / UNFINISHED_OUTDATING).mkdir(exist_ok=True)
         write_out(opened)
         for top in filter(is_put_away, tops):
@@ -192,10 +191,3 @@ def _link(top: Path, directory: Path) -> None:
     link.symlink_to(directory)
     link.rename(top)
     write_out(top.parent)
-
-
-@contextlib.contextmanager
-def _locked(directory: Path) -> Iterator[None]:
-    with closing_descriptor(os.open(directory, os.O_RDONLY)) as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        yield

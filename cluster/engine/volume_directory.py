@@ -28,7 +28,12 @@ from typing import Any, Final
 
 from cluster.engine.directory_trees import held_open
 from cluster.errors import FailedPrecondition
-from cluster.system.durable_files import closing_descriptor, replace_file
+from cluster.system.durable_files import (
+    locked_directory,
+    open_directory,
+    replace_file,
+    sync_entries,
+)
 from stack.engine_api.sqlite_files import LOG_SUFFIXES
 from stack.engine_api.volume_markers import (
     DETACHED_LINK,
@@ -119,7 +124,7 @@ def begin_exchange(top: Path) -> None:
 def end_exchange(top: Path) -> None:
     """Let the directory be used again, with a new `mark_of`."""
     top.with_name(UNFINISHED_RESTORE).rename(top.with_name(FINISHED_RESTORE))
-    _write_out(top.parent)
+    sync_entries(top.parent)
 
 
 def note_directory(top: Path) -> None:
@@ -188,7 +193,7 @@ def _check_present(top: Path) -> None:
 def _identity(directory: Path) -> str:
     """Return a directory's inode number and generation, which change if it is replaced."""
     version = bytearray(8)
-    with closing_descriptor(_opened(directory)) as descriptor:
+    with open_directory(directory) as descriptor:
         with contextlib.suppress(OSError):  # numbers of inodes are used again, with a new version
             fcntl.ioctl(descriptor, _FS_IOC_GETVERSION, version)
         return f"{os.fstat(descriptor).st_ino:x}-{version.hex()}"
@@ -207,8 +212,7 @@ def _locked_original(top: Path) -> Iterator[Path | None]:
     if _original_link(top) is None:
         yield None
         return
-    with closing_descriptor(_opened(top.with_name(ORIGINAL_FILE))) as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
+    with locked_directory(top.with_name(ORIGINAL_FILE)):
         yield _original_link(top)
 
 
@@ -223,7 +227,7 @@ def _copy(link: Path, top: Path) -> None:
             _copy_one(log, top, link.name + suffix)
         else:
             (top / (link.name + suffix)).unlink(missing_ok=True)
-    _write_out(top)
+    sync_entries(top)
 
 
 def _copy_one(source: Path, top: Path, name: str) -> None:
@@ -242,7 +246,7 @@ def _copy_one(source: Path, top: Path, name: str) -> None:
 
 def _forget(link: Path) -> None:
     link.unlink()
-    _write_out(link.parent)
+    sync_entries(link.parent)
 
 
 def _first_mark(top: Path) -> str:
@@ -250,12 +254,3 @@ def _first_mark(top: Path) -> str:
         return top.with_name(DIRECTORY_MARK).read_text()
     except FileNotFoundError:
         return ""
-
-
-def _write_out(directory: Path) -> None:
-    with closing_descriptor(_opened(directory)) as descriptor:
-        os.fsync(descriptor)
-
-
-def _opened(directory: Path) -> int:
-    return os.open(directory, os.O_RDONLY | os.O_DIRECTORY)

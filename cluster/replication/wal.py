@@ -66,9 +66,11 @@ from cluster.replication.segment import (
 from cluster.replication.spare_segments import add_spares, spare_bytes, take_spare
 from cluster.system.durable_files import (
     TEMPORARY_SUFFIX,
+    closing_descriptor,
     fatal_errors,
     lacks_room,
     make_directory,
+    pwrite_all,
     remove_leftovers,
     sync_directory,
 )
@@ -151,7 +153,7 @@ class WriteAheadLog:
                 self._start_segment()
             data = self._batch(records)
             with fatal_errors("write", self._path):
-                _pwrite_all(self._descriptor, data, self._end)
+                pwrite_all(self._descriptor, data, self._end)
             began_s = time.monotonic()
             with fatal_errors("sync", self._path):
                 os.fdatasync(self._descriptor)
@@ -227,7 +229,7 @@ class WriteAheadLog:
         temporary = self._path.with_name(self._path.name + TEMPORARY_SUFFIX)
         with fatal_errors("create", temporary):
             self._allocate(temporary, self._end + len(head))
-            _pwrite_all(self._descriptor, header + head, 0)
+            pwrite_all(self._descriptor, header + head, 0)
             os.fsync(self._descriptor)
             temporary.rename(self._path)
         sync_directory(self._directory)
@@ -292,14 +294,10 @@ class WriteAheadLog:
 
     def _repair(self, path: Path, reader: SegmentReader) -> None:
         """Write the last complete batch again, and truncate an interrupted write after it."""
-        with fatal_errors("repair", path):
-            descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC)
-            try:
-                _pwrite_all(descriptor, reader.last_batch(), reader.last_batch_at)
-                os.ftruncate(descriptor, reader.end)
-                os.fsync(descriptor)
-            finally:
-                os.close(descriptor)
+        with fatal_errors("repair", path), closing_descriptor(os.open(path, os.O_RDWR)) as file:
+            pwrite_all(file, reader.last_batch(), reader.last_batch_at)
+            os.ftruncate(file, reader.end)
+            os.fsync(file)
 
 
 def _open_allocated(path: Path, size_bytes: int) -> int:
@@ -331,11 +329,3 @@ def _records(
 def _estimate(records: list[tuple[Kind, bytes]]) -> int:
     """Return an upper bound of the records' size on disk."""
     return sum(len(plain) + TAG_BYTES + RECORD.size + ALIGNMENT for _, plain in records)
-
-
-def _pwrite_all(descriptor: int, data: bytes, offset: int) -> None:
-    rest = memoryview(data)
-    while rest:
-        written = os.pwrite(descriptor, rest, offset)
-        rest = rest[written:]
-        offset += written

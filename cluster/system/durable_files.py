@@ -2,8 +2,8 @@
 
 Disk errors become `FatalStorageError` and are never retried: after a failed sync the content of the
 disk is unknown, and a second one may succeed although data is lost ("fsyncgate"). The process has
-to stop and recover from what is on the disk. Only `replace_file` leaves that to its caller, for
-files that can be written again.
+to stop and recover from what is on the disk. Only `replace_file` and the functions on
+descriptors leave that to their caller, for files that can be written again.
 """
 
 import contextlib
@@ -11,7 +11,7 @@ import errno
 import fcntl
 import os
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -56,14 +56,28 @@ def closing_descriptor(descriptor: int) -> Iterator[int]:
         os.close(descriptor)
 
 
+def open_directory(directory: Path | str) -> AbstractContextManager[int]:
+    """Return the descriptor of a directory; its context closes it."""
+    return closing_descriptor(os.open(directory, os.O_RDONLY | os.O_DIRECTORY))
+
+
+@contextmanager
+def locked_directory(directory: Path, operation: int = fcntl.LOCK_EX) -> Iterator[None]:
+    """Wait for a lock of flock(2) on a directory, and hold it in the context."""
+    with open_directory(directory) as descriptor:
+        fcntl.flock(descriptor, operation)
+        yield
+
+
 def sync_directory(path: Path) -> None:
     """Make creations, renames and removals in a directory durable."""
     with fatal_errors("sync", path):
-        _sync(path)
+        sync_entries(path)
 
 
-def _sync(directory: Path) -> None:
-    with closing_descriptor(os.open(directory, os.O_RDONLY | os.O_DIRECTORY)) as descriptor:
+def sync_entries(directory: Path) -> None:
+    """Do the same as `sync_directory`, but raise an `OSError` if it fails."""
+    with open_directory(directory) as descriptor:
         os.fsync(descriptor)
 
 
@@ -93,7 +107,7 @@ def replace_file(path: Path, parts: Iterable[bytes]) -> None:
     temporary.rename(path)
     # an interrupted write of an earlier release may have left a key there, in plain text
     path.with_name(path.name + ".new").unlink(missing_ok=True)
-    _sync(path.parent)
+    sync_entries(path.parent)
 
 
 def write_all(descriptor: int, data: bytes) -> None:
@@ -101,6 +115,15 @@ def write_all(descriptor: int, data: bytes) -> None:
     rest = memoryview(data)
     while rest:
         rest = rest[os.write(descriptor, rest) :]
+
+
+def pwrite_all(descriptor: int, data: bytes | memoryview, offset: int) -> None:
+    """Write all of `data` at an offset."""
+    rest = memoryview(data)
+    while rest:
+        written = os.pwrite(descriptor, rest, offset)
+        rest = rest[written:]
+        offset += written
 
 
 def remove_leftovers(directory: Path) -> None:

@@ -39,7 +39,7 @@ from cluster.executor.fills.volume_changes import (
     write_out,
 )
 from cluster.executor.fills.volume_tree import NOT_THERE, VolumeTree, name_of
-from cluster.system.durable_files import closing_descriptor
+from cluster.system.durable_files import locked_directory, open_directory
 from stack.engine_api.file_comparison import MOST_NAMED, Comparison
 from stack.engine_api.path_records import Content
 from stack.engine_api.project_files import Archive, Entry
@@ -50,7 +50,7 @@ _LOCK_PAUSE_S: Final = 0.05
 
 def content_of(top: Path) -> Content:
     """Return what a volume holds, or "" if a delivery keeps it locked for over two seconds."""
-    with closing_descriptor(os.open(top.parent, os.O_RDONLY)) as lock:
+    with open_directory(top.parent) as lock:
         if not _try_shared_lock(lock):
             return ""
         with _opened(top, Owner()) as files:
@@ -205,12 +205,9 @@ class VolumeFiles:
         self._stored.save(self.record)
 
 
-@contextlib.contextmanager
-def _locked(top: Path, operation: int) -> Iterator[None]:
+def _locked(top: Path, operation: int) -> contextlib.AbstractContextManager[None]:
     """Lock the directory above a volume's files, which its containers cannot reach."""
-    with closing_descriptor(os.open(top.parent, os.O_RDONLY)) as lock:
-        fcntl.flock(lock, operation)
-        yield
+    return locked_directory(top.parent, operation)
 
 
 def _try_shared_lock(lock: int) -> bool:
@@ -225,7 +222,7 @@ def _try_shared_lock(lock: int) -> bool:
 
 @contextlib.contextmanager
 def _opened(top: Path, root: Owner) -> Iterator[VolumeFiles]:
-    with closing_descriptor(os.open(top, os.O_RDONLY | os.O_DIRECTORY)) as descriptor:
+    with open_directory(top) as descriptor:
         place = mark_of(top, Path(name_of(descriptor)))
         tree = VolumeTree(descriptor, place=place, is_users_own=top.is_symlink())
         yield VolumeFiles(tree, RecordPlace(top, tree), root)

@@ -16,7 +16,7 @@ import msgspec
 from cluster.model.ids import ServiceId, TaskId
 from cluster.model.tasks.host_names import short_service_name
 from cluster.model.tasks.task import Task
-from cluster.system.durable_files import closing_descriptor
+from cluster.system.durable_files import open_directory
 from stack.engine_api.volume_markers import FIRST_START_PREFIX
 
 _DIGITS: Final = 8
@@ -48,8 +48,7 @@ def read_mark(directory: Path, task: Task) -> StartMark | None:
 
 def write_mark(directory: Path, task: Task, mark: StartMark | None) -> None:
     """Store the mark of a task's service so that it survives a power cut; None removes it."""
-    flags = os.O_RDONLY | os.O_DIRECTORY
-    with contextlib.suppress(OSError), closing_descriptor(os.open(directory, flags)) as descriptor:
+    with contextlib.suppress(OSError), open_directory(directory) as descriptor:
         if mark is None:
             os.removexattr(descriptor, _attribute(task))
         else:

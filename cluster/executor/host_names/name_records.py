@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 
 from cluster.model.tasks.host_names import first_host_name, short_service_name
 from cluster.model.tasks.task import Naming, Task
-from cluster.system.durable_files import closing_descriptor
+from cluster.system.durable_files import open_directory
 from stack.engine_api.host_names import is_generated, record_attribute
 from stack.engine_api.host_paths import normal_path
 from stack.engine_api.volume_markers import HOST_NAME_PREFIX
@@ -106,7 +106,7 @@ def _record_in(directory: DataDirectory, replica: Replica, name: str) -> None:
     is_full = present is None and len(others) - len(inherited) >= _MOST_RECORDS
     if present == wanted or is_full:
         return
-    with closing_descriptor(os.open(directory.path, os.O_RDONLY | os.O_DIRECTORY)) as descriptor:
+    with open_directory(directory.path) as descriptor:
         os.setxattr(descriptor, own, " ".join(wanted).encode())
         for attribute in inherited:
             os.removexattr(descriptor, attribute)

@@ -24,7 +24,7 @@ from typing import Final
 import msgspec
 
 from cluster.engine.directory_trees import exchange, remove_tree, write_out
-from cluster.system.durable_files import closing_descriptor, replace_file
+from cluster.system.durable_files import closing_descriptor, locked_directory, replace_file
 from stack.engine_api.path_records import Content
 from stack.engine_api.volume_markers import (
     FORMER_PREFIX,
@@ -157,12 +157,9 @@ def remove_former(top: Path, former: Path) -> None:
         remove_tree(former.parent)
 
 
-@contextlib.contextmanager
-def _locked(top: Path, kind: int) -> Iterator[None]:
+def _locked(top: Path, kind: int) -> contextlib.AbstractContextManager[None]:
     """Lock a volume, so that no reader sees an exchange of files and record half done."""
-    with closing_descriptor(os.open(top.parent, os.O_RDONLY | os.O_DIRECTORY)) as descriptor:
-        fcntl.flock(descriptor, kind)
-        yield
+    return locked_directory(top.parent, kind)
 
 
 def _exchange(first: Path, second: Path) -> None:

@@ -19,7 +19,7 @@ from cluster.engine.engine import Engine
 from cluster.errors import NotFound
 from cluster.executor.sqlite.file_mounts import FileMount
 from cluster.model.spec_struct import Json
-from cluster.system.durable_files import closing_descriptor
+from cluster.system.durable_files import sync_entries
 from stack.engine_api.sqlite_files import LOG_SUFFIXES
 from stack.engine_api.volume_markers import RESCUED_FILES
 
@@ -117,6 +117,5 @@ def _put_in_place(top: Path, database: str) -> None:
             (top / name).unlink(missing_ok=True)
     if has_database:
         (staging / database).rename(top / database)
-    with closing_descriptor(os.open(top, os.O_RDONLY)) as directory:
-        os.fsync(directory)
+    sync_entries(top)
     staging.rmdir()

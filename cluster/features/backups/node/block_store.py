@@ -38,7 +38,7 @@ from cluster.features.backups.node.segments import (
 )
 from cluster.features.volumes.node.files import next_data
 from cluster.system import libc
-from cluster.system.durable_files import closing_descriptor
+from cluster.system.durable_files import closing_descriptor, sync_entries
 
 _SEGMENTS: Final = "segments"
 _BLOCKS: Final = ".blocks"
@@ -155,7 +155,7 @@ class Segment:
     @contextlib.contextmanager
     def _read_ahead(self) -> Iterator[int]:
         """Open the file of blocks, and have it read in order, which the slots are not."""
-        with _opened(self.blocks_path, os.O_RDONLY) as file:
+        with closing_descriptor(os.open(self.blocks_path, os.O_RDONLY)) as file:
             for offset in range(0, os.fstat(file).st_size, _READ_AHEAD_BYTES):
                 os.posix_fadvise(file, offset, _READ_AHEAD_BYTES, os.POSIX_FADV_WILLNEED)
             yield file
@@ -222,8 +222,7 @@ def remove_backup(backup: Path) -> None:
             if not index.exists() or index.stat().st_nlink == 1:
                 ending.add(blocks.stat().st_ino)
     if ending:  # a power cut must not bring the backup back once its slots are used again
-        with _opened(backup.parent, os.O_RDONLY) as directory:
-            os.fsync(directory)
+        sync_entries(backup.parent)
     remove_tree(backup)
     links = _links_below(backup.parent) if ending else {}
     for inode in ending & links.keys():
@@ -336,10 +335,6 @@ def _slot_count(file: int) -> int:
 
 @contextlib.contextmanager
 def _locked(path: Path) -> Iterator[int]:
-    with _opened(path, os.O_RDWR) as file:
+    with closing_descriptor(os.open(path, os.O_RDWR)) as file:
         fcntl.flock(file, fcntl.LOCK_EX)
         yield file
-
-
-def _opened(path: Path, flags: int) -> contextlib.AbstractContextManager[int]:
-    return closing_descriptor(os.open(path, flags))

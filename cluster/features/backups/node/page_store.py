@@ -16,7 +16,6 @@ builds on it, and one that has the same page brings it anew, for all that share 
 
 import contextlib
 import errno
-import fcntl
 import os
 import shutil
 import stat
@@ -28,7 +27,7 @@ from cluster.engine.directory_trees import write_out
 from cluster.features.backups.node import pages
 from cluster.features.backups.node.checksums import checksum_of
 from cluster.features.backups.node.pages import DIGEST_BYTES, Entry
-from cluster.system.durable_files import closing_descriptor
+from cluster.system.durable_files import closing_descriptor, locked_directory, sync_entries
 
 _STORE: Final = "_pages"  # no ID of a backup begins so
 _CONTENTS: Final = "contents"
@@ -107,7 +106,7 @@ class PagedBackup:
 
     def begin(self, contents: bytes) -> None:
         """Store the contents list of a new backup; the pages that it names stay from now on."""
-        with _locked(self._backup.parent):
+        with locked_directory(self._backup.parent):
             self.contents_path.write_bytes(contents + pages.digest_of(contents))
         (self._backup / _NEW_PAGES).mkdir()
 
@@ -122,7 +121,7 @@ class PagedBackup:
         """Write the new pages to the disk, and move them to the others."""
         new_pages = self._backup / _NEW_PAGES
         write_out(new_pages)
-        with _locked(self._backup.parent):
+        with locked_directory(self._backup.parent):
             self.contents_path.stat()  # raises if the run has ended, and its pages are going
             self.store.mkdir(exist_ok=True)
             for page in list(new_pages.iterdir()):
@@ -181,11 +180,11 @@ class PagedBackup:
         volume = self._backup.parent
         if not self.store.exists():
             return
-        with _locked(volume):
+        with locked_directory(volume):
             self.contents_path.unlink(missing_ok=True)
             ending = _unnamed_pages(volume, but=())
             if ending:  # a power cut must not bring the backup back without its pages
-                _sync(volume)
+                sync_entries(volume)
             for page in ending:
                 (page / _ENTRIES).unlink(missing_ok=True)  # first, so that it counts as missing
                 shutil.rmtree(page, ignore_errors=True)
@@ -282,15 +281,3 @@ def _names_in(directory: Path) -> list[str]:
         return os.listdir(directory)  # noqa: PTH208 - quicker
     except FileNotFoundError:
         return []
-
-
-def _sync(directory: Path) -> None:
-    with closing_descriptor(os.open(directory, os.O_RDONLY)) as descriptor:
-        os.fsync(descriptor)
-
-
-@contextlib.contextmanager
-def _locked(volume: Path) -> Iterator[None]:
-    with closing_descriptor(os.open(volume, os.O_RDONLY)) as descriptor:
-        fcntl.flock(descriptor, fcntl.LOCK_EX)
-        yield

@@ -13,8 +13,8 @@ from typing import Final
 
 from cluster.features.backups.node.pages import Entry
 from cluster.features.volumes.node.confinement import closed_directory, path_of
-from cluster.features.volumes.node.file_contents import clone, write_all
-from cluster.system.durable_files import closing_descriptor
+from cluster.features.volumes.node.file_contents import clone
+from cluster.system.durable_files import closing_descriptor, pwrite_all
 
 _BATCH_BYTES: Final = 4 * 1024 * 1024
 _BYTES_PER_ENTRY: Final = 4096  # so that a batch of empty files also ends soon
@@ -104,9 +104,9 @@ def write_file(path: bytes | str, content: bytes | Path) -> None:
         start = 0
         for offset in range(0, len(content), _HOLE_BYTES):
             if content.startswith(_HOLE, offset):
-                write_all(file, data[start:offset], start)
+                pwrite_all(file, data[start:offset], start)
                 start = offset + _HOLE_BYTES
-        write_all(file, data[start:], start)
+        pwrite_all(file, data[start:], start)
         if start and start == len(content):
             os.ftruncate(file, start)
 

@@ -15,8 +15,8 @@ from typing import Annotated, Final, NamedTuple
 
 import msgspec
 
-from cluster.features.volumes.node.file_contents import write_all
 from cluster.features.volumes.node.files import next_data
+from cluster.system.durable_files import pwrite_all
 
 LARGE_BYTES: Final = 8 * 1024 * 1024
 """A file of this size is large. Smaller ones cost less to store whole than to keep track of."""
@@ -85,7 +85,7 @@ def write_blocks(file: int, numbers: Sequence[int], data: bytes, offset: int = 0
     """Write the blocks in `data` to a file at their numbers, which count from `offset`."""
     for run in runs_in(numbers):
         part = memoryview(data)[run.at * BLOCK_BYTES : (run.at + run.length) * BLOCK_BYTES]
-        write_all(file, part, offset + run.first * BLOCK_BYTES)
+        pwrite_all(file, part, offset + run.first * BLOCK_BYTES)
 
 
 def with_blocks(digests: bytes, blocks: Blocks) -> bytes:

@@ -14,6 +14,7 @@ from cluster.features.proxy.failures.rules import RequestCounts
 from cluster.model.ids import TaskId
 from cluster.model.messages.node_step import NodeStep
 from cluster.model.units import MIB_BYTES
+from cluster.system.durable_files import closing_descriptor
 from stack.engine_api.proxy import MEMORY_DIRECTORY, SAMPLE_NAME
 
 _MAX_FILES: Final = 2
@@ -84,8 +85,5 @@ def _newest_first(directory: Path) -> Iterator[_Request]:
 
 def _read(path: Path) -> bytes:
     """Read a container's file, which could be a link or a pipe."""
-    descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
-    try:
-        return os.read(descriptor, _MAX_FILE_BYTES)
-    finally:
-        os.close(descriptor)
+    with closing_descriptor(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)) as file:
+        return os.read(file, _MAX_FILE_BYTES)

@@ -16,7 +16,7 @@ from typing import Final
 
 from cluster.features.volumes.node import extents, files
 from cluster.features.volumes.node.blocks import Blocks, joined
-from cluster.system.durable_files import closing_descriptor
+from cluster.system.durable_files import closing_descriptor, pwrite_all
 
 SECTION_BYTES: Final = 64 * 1024 * 1024
 """A clone blocks the writers of its original, so no more than this is cloned at once."""
@@ -136,7 +136,7 @@ class FileUpdate:
                 self._check_room()
             for start, length in differing:
                 self._written.append((offset + start, length))
-                write_all(self._copy, data[start : start + length], offset + start)
+                pwrite_all(self._copy, data[start : start + length], offset + start)
                 unsynced_bytes += length
             if syncs and unsynced_bytes >= SYNC_BYTES:
                 os.fdatasync(self._copy)
@@ -157,14 +157,6 @@ def opened(path: bytes, flags: int, directory: int | None = None) -> AbstractCon
     """Open a file that may have become a link or a pipe; its context closes it."""
     file = os.open(path, flags | os.O_NOFOLLOW | os.O_NONBLOCK, 0o600, dir_fd=directory)
     return closing_descriptor(file)
-
-
-def write_all(file: int, data: memoryview, offset: int) -> None:
-    """Write all of `data` at an offset."""
-    while data:
-        written = os.pwrite(file, data, offset)
-        data = data[written:]
-        offset = offset + written
 
 
 def _differing(data: memoryview, old: bytes | bytearray) -> Blocks:

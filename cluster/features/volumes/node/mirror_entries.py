@@ -16,9 +16,10 @@ from typing import Final, NamedTuple
 from cluster.errors import DiskFull
 from cluster.features.volumes.node import extents, files
 from cluster.features.volumes.node.blocks import Blocks
-from cluster.features.volumes.node.file_contents import FileUpdate, Maps, clone, opened, write_all
+from cluster.features.volumes.node.file_contents import FileUpdate, Maps, clone, opened
 from cluster.features.volumes.node.mirror_memory import Memory
 from cluster.features.volumes.node.mirror_patches import Changes, Patch
+from cluster.system.durable_files import pwrite_all
 
 LARGE_BYTES: Final = 1024 * 1024
 """A smaller file is cloned whole, and is not followed when it is renamed."""
@@ -199,7 +200,7 @@ class Entries:
             self._check_room()
         self._tiny_files += 1
         data = os.pread(source, size, 0).rstrip(b"\0")
-        write_all(copy, memoryview(data), 0)
+        pwrite_all(copy, data, 0)
         if len(data) < size:
             os.ftruncate(copy, size)
 

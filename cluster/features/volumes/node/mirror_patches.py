@@ -13,7 +13,8 @@ import msgspec
 
 from cluster.errors import FailedPrecondition
 from cluster.features.volumes.node.blocks import Blocks
-from cluster.features.volumes.node.file_contents import opened, write_all
+from cluster.features.volumes.node.file_contents import opened
+from cluster.system.durable_files import pwrite_all
 
 _CHUNK_BYTES: Final = 1024 * 1024
 _REMOVED: Final = -1
@@ -76,7 +77,7 @@ def apply_patches(directory: int, batch: bytes) -> None:
             with opened(name, os.O_WRONLY, directory) as file:
                 os.ftruncate(file, patch.size)
                 for offset, data in patch.blocks:
-                    write_all(file, memoryview(data), offset)
+                    pwrite_all(file, data, offset)
                 os.utime(file, ns=(patch.mtime_ns, patch.mtime_ns))
     except (ValueError, OverflowError, msgspec.DecodeError) as error:
         raise FailedPrecondition(f"the changes of the volume are damaged: {error}") from None
