@@ -26,7 +26,6 @@ from cluster.model.stack import Stack, StackRevision, stack_of
 from cluster.model.tasks.task import Task
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.token import DeployToken
-from cluster.model.units import Timestamp
 from cluster.store.change import Change, Deleted, StoredObject
 from cluster.store.table import Table
 from stack.engine_api.extensions import dependencies_of, routes_of
@@ -347,10 +346,6 @@ class Writer(Protocol):
     @property
     def state(self) -> ClusterState:
         """The state with the changes so far."""
-
-    @property
-    def now(self) -> Timestamp:
-        """The timestamp of the changes."""
 
     @property
     def changes(self) -> tuple[Change, ...]:

@@ -127,11 +127,6 @@ class RemoteContainers:
                     raise
             await asyncio.sleep(RETRY_S)
 
-    def _leader(self) -> Node | None:
-        """Return the node that leads, None if it is not known or has no name yet."""
-        node = self._store.view().manager(self._store.leader)
-        return node if node is not None and node.hostname else None
-
     async def _write_audit_entry(self, caller: NodeIdentity | None, entry: AccessRecord) -> Empty:  # noqa: ARG002
         def work(tx: Transaction) -> None:
             if entry.change is not None:

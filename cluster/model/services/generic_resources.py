@@ -52,15 +52,6 @@ class GenericPool:
         self.numbers: dict[str, int] = dict(amounts.numbers)
         self.names: dict[str, tuple[str, ...]] = dict(amounts.names)
 
-    def copy(self) -> GenericPool:
-        """Return a copy."""
-        other = GenericPool()
-        other._declared = self._declared
-        other._indexes = self._indexes
-        other.numbers = self.numbers.copy()
-        other.names = self.names.copy()
-        return other
-
     def covers(self, amounts: GenericAmounts, allowed: GenericPool | None = None) -> bool:
         """Whether the amounts are free here, or in `allowed`."""
         for kind in {*amounts.numbers, *amounts.names}:

@@ -113,7 +113,7 @@ class RestorePlan(NamedTuple):
         return f"restored to {then} on {there}"
 
 
-def parts_from(chosen: BackupSet, node: Node, *, is_lost: bool = False) -> list[RestorePart]:
+def parts_from(chosen: BackupSet, node: Node) -> list[RestorePart]:
     """Return the parts that give volumes their own backups on a node."""
     return [
         RestorePart(
@@ -122,7 +122,6 @@ def parts_from(chosen: BackupSet, node: Node, *, is_lost: bool = False) -> list[
             one.labels,
             OnNode(chosen.node, one),
             min(chosen.taken_at, one.taken_at),  # a volume without room may have an older backup
-            is_lost,
         )
         for one in chosen.backups
     ]

@@ -18,8 +18,6 @@ _TICKS_PER_S: Final = os.sysconf("SC_CLK_TCK")
 _UNLIMITED_BYTES: Final = 1 << 62
 """Version 1 writes "no limit" as the highest number of pages."""
 
-_READ_BYTES: Final = 64 * 1024
-
 Counters = dict[str, Any]
 """What is counted for a control group, by the member of `TaskCounters`.
 

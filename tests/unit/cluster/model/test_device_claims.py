@@ -88,7 +88,7 @@ def test_an_index_reserves_that_device_once(declared, second: str) -> None:
     under_a_new_leader = GenericPool(declared)
     assert under_a_new_leader.covers(amounts_of(given))
     under_a_new_leader.hold(given)
-    for left in (pool, pool.copy(), under_a_new_leader):
+    for left in (pool, under_a_new_leader):
         for refused in (request(0, "1"), request(0, second), request(2)):
             assert not left.covers(wants(refused))
         assert left.covers(wants(request(0, "0")))
