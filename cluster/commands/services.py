@@ -195,7 +195,7 @@ def roll_back_service(tx: Transaction, service_text: str, version: int) -> Accep
     spec = limited_again(tx.state, service.previous_spec, service.spec)
     service = with_ports(tx.state, with_spec(tx, service, spec))
     service = replace(service, registry_auth=auth)
-    if not service.spec.is_job and service.timetable is None:
+    if not service.ends_by_itself:
         service = replace(service, update_status=status)
     tx.update(service, expected_version=version)
     return _accepted(tx, before, service, is_deployed=False, is_rollback=True)

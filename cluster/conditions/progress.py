@@ -19,7 +19,7 @@ from cluster.locality.update_order import starts_first_by_default
 from cluster.model.ids import TaskId
 from cluster.model.services.service import RestartPolicy, Service
 from cluster.model.stack import stack_of
-from cluster.model.tasks.task import Task
+from cluster.model.tasks.task import Task, creation_order
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.orchestrator.dependencies import unmet_dependencies
@@ -131,7 +131,7 @@ class Progress:
         self._state = state
         has_tasks = not (self.is_scheduled or service.is_skipped)
         stored = state.tasks.each("service", service.id) if has_tasks else ()
-        self.tasks = sorted(stored, key=lambda task: (task.meta.created_at, task.id))
+        self.tasks = sorted(stored, key=creation_order)
         self._present_ids = {task.id for task in present_tasks(state, service)}
         self.present = list(filter(self.is_present, self.tasks))
 

@@ -422,8 +422,7 @@ def _may_be_running_job(service: Progress) -> bool:
     One without a restart policy counts only if an earlier task of it has completed for good.
     """
     spec = service.service.spec
-    check = spec.task_template.container.health_check
-    has_check = check is not None and check.test[:1] not in ((), ("NONE",))
+    has_check = spec.task_template.container.has_own_check
     was_job = any(task.status.message == COMPLETED_FOR_GOOD for task in service.tasks)
     may_end = service.may_end or (was_job and spec.task_template.restart_policy is None)
     is_server = has_check or spec.ports or routes_of(spec.labels)

@@ -47,8 +47,7 @@ def _self_lookup(task: Task, *, is_starting: bool) -> SelfLookup:
     the check calls, so each task with a check finds itself until it is healthy. The exception is
     ``dnsrr``, with which starting replicas look for their peers.
     """
-    check = task.spec.container.health_check
-    if check is None or check.test[:1] in {(), ("NONE",)}:
+    if not task.spec.container.has_own_check:
         return "if alone"
     is_dnsrr = task.endpoint_spec is not None and task.endpoint_spec.mode == "dnsrr"
     calls_itself = not hosts_in_check(task.spec).isdisjoint(names_of(task.service_name, task.spec))

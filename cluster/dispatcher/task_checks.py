@@ -17,7 +17,7 @@ def checks_of(state: ClusterState, task: Task) -> Checks | None:
     if not is_deployed_by_stack(state, task.service_name, task.service_labels):
         return None
     service = state.service(task.service_id)
-    if service is None or service.spec.is_job or service.timetable is not None:
+    if service is None or service.ends_by_itself:
         return Checks()
     stack = state.stack_by_name(stack_of(task.service_labels))
     if stack is not None and service.spec.name in stack.backends:

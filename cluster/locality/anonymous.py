@@ -23,7 +23,7 @@ from cluster.model.cluster import Cluster
 from cluster.model.ids import NodeId
 from cluster.model.nodes.node import Node
 from cluster.model.tasks.anonymous_volumes import as_anonymous, with_anonymous
-from cluster.model.tasks.task import Task
+from cluster.model.tasks.task import Task, creation_order
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.volumes.volume import (
     UNWRITTEN,
@@ -107,7 +107,7 @@ def node_of_unwritten(state: ClusterState, task: Task) -> NodeId | None:
     if not places:
         return None
     placed = (one for one in state.tasks_of_service(task.service_id, task.slot) if one.node_id)
-    last = max(placed, key=_creation_order, default=None)
+    last = max(placed, key=creation_order, default=None)
     if last is None or last.is_moving or (task.slot, last.node_id) not in places:
         return None
     return last.node_id
@@ -165,7 +165,7 @@ def _is_old_copy(
         if not is_for_cache(state, volume, has_database=bool(reported.databases)):
             return False
         newest = max(
-            filter(has_run, _placed_tasks(state, volume)), key=_creation_order, default=None
+            filter(has_run, _placed_tasks(state, volume)), key=creation_order, default=None
         )
         return newest is not None and newest.node_id != node.id
     if node.id in (home.node_id, *home.former_nodes) or home.hold is not None or home.is_awaited:
@@ -178,10 +178,6 @@ def _placed_tasks(state: ClusterState, volume: AnonymousVolume) -> Iterator[Task
     if (service := state.service_by_name(volume.service)) is not None:
         tasks = state.tasks_of_service(service.id, volume.slot)
         yield from (task for task in tasks if task.is_active and task.node_id)
-
-
-def _creation_order(task: Task) -> tuple[int, str]:
-    return task.meta.created_at, task.id
 
 
 @lru_cache(maxsize=2)

@@ -40,6 +40,12 @@ def home_node(state: ClusterState, name: str) -> Node | None:
     return None if home is None else state.node(home.node_id)
 
 
+def node_with_data(state: ClusterState, name: str) -> Node | None:
+    """Return the node that is ready and has the data of a volume; None if the volume is lost."""
+    node = home_node(state, name)
+    return node if node and node.has_volume(name) and node.status.state == "ready" else None
+
+
 def is_known_empty(state: ClusterState, name: str) -> bool:
     """Whether the nodes that have a volume's data are in touch, and see no file in it.
 

@@ -118,7 +118,7 @@ def _known(_services: Table[Service], _networks: Table[Network]) -> dict[str, St
 
 def _runs_to_its_end(state: ClusterState, service: Service) -> bool:
     """Whether a service is a job, or has done its work and is not started again."""
-    if service.spec.is_job or service.timetable is not None:
+    if service.ends_by_itself:
         return True
     tasks = state.tasks_of_service(service.id)
     latest = max(tasks, key=lambda task: task.meta.created_at, default=None)

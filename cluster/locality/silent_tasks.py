@@ -68,9 +68,7 @@ def would_lose_writes(state: ClusterState, task: Task, node: Node) -> bool:
 
 def is_checked(task: Task) -> bool:
     """Whether a task counts as running only once a health check or an open port has said so."""
-    check = task.spec.container.health_check
-    has_check = check is not None and check.test[:1] not in {(), ("NONE",)}
-    return has_check or bool(task.status.open_ports)
+    return task.spec.container.has_own_check or bool(task.status.open_ports)
 
 
 def has_data(task: Task) -> bool:

@@ -26,7 +26,7 @@ from cluster.model.placement import Placement
 from cluster.model.services.generic_resources import GenericPool, amounts_of
 from cluster.model.services.resources import ResourceRequirements, Resources
 from cluster.model.services.service import Service
-from cluster.model.tasks.task import Task
+from cluster.model.tasks.task import Task, creation_order
 from cluster.model.tasks.task_state import TaskState, Writer, may_move
 from cluster.model.units import Timestamp
 from cluster.store.change import NOTHING, Change, ChangePlan, Deleted
@@ -64,7 +64,7 @@ class ConstraintEnforcer:
         if node is None or not node.accepts_tasks:
             return NOTHING
         wanted = state.tasks.find("load", wanted_key(node.id))
-        tasks = sorted(wanted, key=lambda t: (t.meta.created_at, t.id))
+        tasks = sorted(wanted, key=creation_order)
         misplaced = [t for t in tasks if _breaks_constraints(t, node, state)]
         gone = {t.id for t in misplaced}
         misplaced += _beyond_resources((t for t in tasks if t.id not in gone), node)

@@ -77,8 +77,7 @@ def settling_until(state: ClusterState, service: Service, now: Timestamp) -> Tim
         return None
     ends: list[Timestamp] = []
     for needed in filter(None, map(state.service_by_name, names)):
-        check = needed.spec.task_template.container.health_check
-        has_check = check is not None and check.test[:1] not in ((), ("NONE",))
+        has_check = needed.spec.task_template.container.has_own_check
         if not has_check and needed.timetable is None:
             serving = (task for task in present_tasks(state, needed) if task.is_serving)
             ends += (Timestamp(task.running_since + SETTLING_NS) for task in serving)

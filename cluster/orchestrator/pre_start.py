@@ -25,7 +25,7 @@ from cluster.model.nodes.node import Node
 from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
 from cluster.model.tasks.hooks import extensions_of
-from cluster.model.tasks.task import Task
+from cluster.model.tasks.task import Task, creation_order
 from cluster.model.tasks.task_state import TaskState
 from cluster.orchestrator.outdated_tasks import OutdatedCheck, present_tasks
 from cluster.orchestrator.update_failures import is_rollback
@@ -83,7 +83,7 @@ def tasks_of_present_version(state: ClusterState, service: Service) -> list[Task
     present = present_tasks(state, service)
     if service.spec.is_job or _goes_back(state, service):
         return present
-    tasks = sorted(state.tasks_of_service(service.id), key=lambda t: (t.meta.created_at, t.id))
+    tasks = sorted(state.tasks_of_service(service.id), key=creation_order)
     last = {task.place: task.id for task in tasks}
     # While a first task runs its steps, an old task of its slot may be restarted after it.
     by_version = sorted(tasks, key=lambda task: task.spec_version)

@@ -18,7 +18,7 @@ from cluster.model.cluster import Cluster, Rebalancing
 from cluster.model.ids import NewId
 from cluster.model.nodes.node import Node
 from cluster.model.services.service import Service
-from cluster.model.tasks.task import Task
+from cluster.model.tasks.task import Task, creation_order
 from cluster.model.tasks.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.scheduler.node_set import LoadCache
@@ -129,7 +129,7 @@ def _awaits_replacement(state: ClusterState, moved: Task) -> bool:
 def _failure(state: ClusterState, moving: Task) -> str:
     """Return why the replacement of a task failed, "" if it has not."""
     slot = state.tasks_of_service(moving.service_id, moving.slot)
-    slot.sort(key=lambda task: (task.meta.created_at, task.id))
+    slot.sort(key=creation_order)
     for status in (task.status for task in slot[slot.index(moving) + 1 :]):
         why = status.error or status.message
         if status.state > TaskState.COMPLETE and status.state is not TaskState.SHUTDOWN:

@@ -63,7 +63,7 @@ from cluster.model.meta import Meta
 from cluster.model.nodes.node import Node
 from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
-from cluster.model.tasks.task import Task, TaskError, TaskStatus
+from cluster.model.tasks.task import Task, TaskError, TaskStatus, creation_order
 from cluster.model.tasks.task_state import TaskState, Writer, may_move
 from cluster.model.tasks.volume_mounts import all_mounts, has_own_data, mounts_of
 from cluster.model.units import Timestamp
@@ -483,7 +483,7 @@ class _Pass:
             return True
         slot = self._state.tasks_of_service(task.service_id, task.slot)
         placed = (other for other in slot if other.node_id)
-        last = max(placed, key=lambda other: (other.meta.created_at, other.id), default=None)
+        last = max(placed, key=creation_order, default=None)
         return last is None or not last.is_moving
 
     def _nodes_with_paths(self, task: Task, place: AllowedNodes) -> frozenset[NodeId]:

@@ -17,7 +17,7 @@ from cluster.locality.task_places import TaskPlaces
 from cluster.model.ids import NodeId, ServiceId
 from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
-from cluster.model.tasks.task import Task
+from cluster.model.tasks.task import Task, creation_order
 from cluster.model.tasks.task_state import TaskState
 from cluster.scheduler.node_set import NodeSet
 from cluster.scheduler.ranking import Closeness
@@ -99,7 +99,7 @@ class SitePlaces:
             return self._placed[part.id]
         tasks = self._state.tasks.each("service", part.id)
         staying = (task for task in tasks if task.is_active and task.node_id and not task.is_moving)
-        newest = max(staying, key=lambda task: (task.meta.created_at, task.id), default=None)
+        newest = max(staying, key=creation_order, default=None)
         node = self._state.node(newest.node_id) if newest is not None else None
         return node.id if node is not None and node.accepts_tasks else None
 

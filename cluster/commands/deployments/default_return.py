@@ -198,6 +198,5 @@ def _predecessors(
 
 def _has_check(task: Task) -> bool:
     """Whether a task has a health check; only an early pass shows one of its image."""
-    check = task.spec.container.health_check
-    has_own = check is not None and check.test[:1] not in ((), ("NONE",))
+    has_own = task.spec.container.has_own_check
     return has_own or task.status.is_unconfirmed or task.status.head_start_ns > 0

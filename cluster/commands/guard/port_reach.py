@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from ipaddress import ip_address, ip_network
 from typing import Final, NamedTuple
 
+from cluster.commands.guard.mounted_data import image_name
 from cluster.commands.limited_ports import as_written
 from cluster.model.services.service import ServiceSpec, numbers_of
 from stack.engine_api.database_ports import PortNumbers, is_labelled_public
@@ -71,7 +72,7 @@ def reaches_of(stored: ServiceSpec) -> Iterator[PortReach]:
     asked = {numbers_of(one): one for one in port_settings_of(written.labels)}
     in_force = {numbers_of(one): one for one in port_settings_of(stored.labels)}
     published = set(map(numbers_of, stored.ports))
-    repository = _repository_of(stored.image)
+    repository = image_name(stored)
     for port in (PortNumbers(*numbers_of(one)) for one in written.ports):
         if port not in published:
             yield PortReach(stored.name, repository, port, is_published=False)
@@ -92,11 +93,6 @@ def reaches_of(stored: ServiceSpec) -> Iterator[PortReach]:
             sources=() if _EVERY_SOURCE in limits.allow else limits.allow,
             words=frozenset(words),
         )
-
-
-def _repository_of(image: str) -> str:
-    path, _, last = image.partition("@")[0].rpartition("/")
-    return f"{path}/{last.partition(':')[0]}"
 
 
 def _is_among(source: str, sources: tuple[str, ...]) -> bool:

@@ -92,7 +92,7 @@ def _neighbours(services: Table[Service], service: Service) -> list[Service]:
 
 
 def _is_lasting(service: Service) -> bool:
-    return not service.spec.is_job and service.timetable is None
+    return not service.ends_by_itself
 
 
 def _is_routed(service: Service, kind: ProxyKind) -> bool:

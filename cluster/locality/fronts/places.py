@@ -21,7 +21,7 @@ from cluster.locality.task_places import TaskPlaces
 from cluster.model.ids import NodeId, ServiceId
 from cluster.model.services.service import Service
 from cluster.model.stack import stack_of
-from cluster.model.tasks.task import Task
+from cluster.model.tasks.task import Task, creation_order
 from cluster.model.units import Timestamp
 from cluster.store.previews import is_preview
 from cluster.store.state import ClusterState
@@ -119,7 +119,7 @@ class FrontPlaces:
     def nodes_of(self, service: Service) -> set[NodeId]:
         """Return the nodes on which a service has tasks that are to stay."""
         if service.id not in self._stored:
-            tasks = sorted(self._state.tasks_of_service(service.id), key=_age)
+            tasks = sorted(self._state.tasks_of_service(service.id), key=creation_order)
             newest = {task.place: task.node_id for task in tasks if task.is_active and task.node_id}
             nodes = filter(None, map(self._state.node, newest.values()))
             self._stored[service.id] = {node.id for node in nodes if node.keeps_tasks}
@@ -248,9 +248,5 @@ def _may_be_left(state: ClusterState, storage: Storage) -> bool:
 def _last_node(tasks: Iterable[Task]) -> set[NodeId]:
     """Return the node of the newest task, if any; one that a node has rejected does not count."""
     placed = (task for task in tasks if task.node_id and (task.running_since or task.is_active))
-    last = max(placed, key=_age, default=None)
+    last = max(placed, key=creation_order, default=None)
     return {last.node_id} if last is not None else set()
-
-
-def _age(task: Task) -> tuple[Timestamp, str]:
-    return task.meta.created_at, task.id

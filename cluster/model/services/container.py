@@ -202,3 +202,8 @@ class ContainerSpec(SpecStruct, frozen=True, kw_only=True, gc=False):
     capability_drop: tuple[str, ...] = ()
     ulimits: tuple[Ulimit, ...] = ()
     oom_score_adj: int = 0
+
+    @property
+    def has_own_check(self) -> bool:
+        """Whether it names a command for the health check; otherwise its image may have one."""
+        return self.health_check is not None and self.health_check.test[:1] not in {(), ("NONE",)}

@@ -355,6 +355,11 @@ class Service(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="service", 
     skipped_version: int = 0  # the `spec_version` of a job that a rollback has not run again
 
     @property
+    def ends_by_itself(self) -> bool:
+        """Whether it is a job or has a schedule, so that its tasks are not meant to last."""
+        return self.spec.is_job or self.timetable is not None
+
+    @property
     def is_skipped(self) -> bool:
         """Whether it is a job that counts as completed without a task, until its spec changes."""
         return 0 < self.skipped_version == self.spec_version

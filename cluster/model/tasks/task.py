@@ -316,3 +316,8 @@ class Task(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="task", tag_fi
         if not since and status.state is TaskState.RUNNING:
             since = status.timestamp
         return replace(self, status=status, running_since=since)
+
+
+def creation_order(task: Task) -> tuple[Timestamp, str]:
+    """Return the key that sorts tasks from the oldest to the newest."""
+    return task.meta.created_at, task.id

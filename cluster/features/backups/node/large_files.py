@@ -22,7 +22,7 @@ from cluster.features.backups.node.segments import (
     SegmentNumber,
 )
 from cluster.features.volumes.node.confinement import closed_directory
-from cluster.system.durable_files import closing_descriptor
+from cluster.features.volumes.node.file_contents import opened
 
 _CHECKSUM_BYTES: Final = 32  # before a stored list
 _NO_NAMES: Final = frozenset({b"", b".", b".."})
@@ -106,7 +106,7 @@ def create_empty(root: Path, files: Sequence[LargeFile]) -> None:
             for name in file.names:
                 _make_parents(directory, name)
             first, *others = file.names
-            with _opened(directory, first, os.O_CREAT | os.O_EXCL) as descriptor:
+            with opened(first, os.O_WRONLY | os.O_CREAT | os.O_EXCL, directory) as descriptor:
                 _set_attributes(descriptor, file)
             for name in others:
                 os.link(first, name, src_dir_fd=directory, dst_dir_fd=directory)
@@ -115,7 +115,7 @@ def create_empty(root: Path, files: Sequence[LargeFile]) -> None:
 @contextlib.contextmanager
 def filling(root: Path, name: bytes, file: LargeFile) -> Iterator[int]:
     """Open an existing file below `root` to write its content, and restore its attributes after."""
-    with closed_directory(root) as directory, _opened(directory, name) as descriptor:
+    with closed_directory(root) as directory, opened(name, os.O_WRONLY, directory) as descriptor:
         if not stat.S_ISREG(os.fstat(descriptor).st_mode):
             raise OSError(errno.EBADMSG, "a large file of the backup is no regular file")
         yield descriptor
@@ -141,8 +141,3 @@ def _make_parents(directory: int, name: bytes) -> None:
         parent += b"/" + part
         with contextlib.suppress(FileExistsError):
             os.mkdir(parent, 0o700, dir_fd=directory)
-
-
-def _opened(directory: int, name: bytes, flags: int = 0) -> contextlib.AbstractContextManager[int]:
-    flags |= os.O_WRONLY | os.O_NOFOLLOW | os.O_NONBLOCK
-    return closing_descriptor(os.open(name, flags, 0o600, dir_fd=directory))

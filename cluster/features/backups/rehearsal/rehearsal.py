@@ -139,7 +139,7 @@ class Rehearsal:
         summaries = []
         is_wanted = all(desired.policy.verify for desired in group.members.values())
         for service, slot in tested_slots(state, group) if is_wanted else ():
-            if service.spec.is_job or service.timetable is not None:
+            if service.ends_by_itself:
                 continue
             order = order_for(state, group, fetched, service, slot, self._new_id())
             async with asyncio.timeout(time_limit_s(fetched)):

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from cluster.commands.stack_revisions import has_services
 from cluster.features.backups.rules.groups import backed_up_names, backups_of, group_of
 from cluster.features.backups.rules.offsite import offsite_of, write_offsite
-from cluster.locality.homes import home_node, homes_of
+from cluster.locality.homes import homes_of, node_with_data
 from cluster.locality.restored import doubt_about
 from cluster.locality.storage import Storage, storage_map, uses_of
 from cluster.model.units import SECOND_NS, Timestamp
@@ -100,9 +100,7 @@ def _is_declined(state: ClusterState, name: str) -> bool:
 
 
 def _is_intact(state: ClusterState, name: str) -> bool:
-    node = home_node(state, name)
-    is_there = node is not None and node.status.state == "ready" and node.has_volume(name)
-    return is_there and doubt_about(state, name) is None
+    return node_with_data(state, name) is not None and doubt_about(state, name) is None
 
 
 def _generations_of(home: VolumeHome) -> tuple[int, ...]:

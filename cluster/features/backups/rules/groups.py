@@ -29,7 +29,7 @@ from cluster.features.backups.rules.default_policy import (
     with_data_to_keep,
 )
 from cluster.features.backups.rules.pins import pins_of_backup
-from cluster.locality.homes import home_node, homes_of
+from cluster.locality.homes import homes_of, node_with_data
 from cluster.locality.renewal import is_renewable
 from cluster.locality.storage import Storage, StorageMap, may_have_storage, storage_map, uses_of
 from cluster.model.ids import VOLUME_NAME, NodeId
@@ -217,7 +217,7 @@ def _policies(
     own: dict[str, DesiredBackup] = {}
     mounting = sorted(
         filter(may_have_storage, services),
-        key=lambda service: (_is_job(service), service.spec.name),
+        key=lambda service: (service.ends_by_itself, service.spec.name),
     )
     for service in mounting:
         uses = (use for slot in storage.slots_of(service) for use in uses_of(service, slot))
@@ -380,15 +380,10 @@ def with_anonymous(state: ClusterState, chosen: BackupSet) -> BackupSet:
         if backup.shows(chosen.taken_at) and backup.volume not in chosen.names and belongs(backup)
     }
     for name in sorted(set(group.volumes).difference(chosen.names, more)):
-        if lacks_room(state, name) and _is_lost(state, name):
+        if lacks_room(state, name) and not node_with_data(state, name):
             own = (one for one in current_backups(state, name) if one in chosen.node.backups)
             more |= {one.volume: one for one in own if one.taken_at < chosen.taken_at}
     return chosen._replace(backups=(*chosen.backups, *more.values()))
-
-
-def _is_lost(state: ClusterState, name: str) -> bool:
-    node = home_node(state, name)
-    return node is None or node.status.state != "ready" or not node.has_volume(name)
 
 
 def backups_with_id(
@@ -505,7 +500,3 @@ def with_backups(state: ClusterState, node: Node, reported: Sequence[VolumeBacku
     # The older backups of one volume must not take the place of another's newest.
     kept = sorted(range(len(accepted)), key=lambda index: ranks[index])[:MOST_BACKUPS]
     return replace(node, backups=tuple(accepted[index] for index in sorted(kept, reverse=True)))
-
-
-def _is_job(service: Service) -> bool:
-    return service.spec.is_job or service.timetable is not None

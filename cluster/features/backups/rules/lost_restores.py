@@ -11,14 +11,13 @@ from typing import NamedTuple
 from cluster.features.backups.rules import groups, offers, own_backups
 from cluster.features.backups.rules.lost_sources import (
     Source,
-    node_with_data,
     source_of,
 )
 from cluster.features.backups.rules.lost_volumes import CommonMoments, best_place, check_lost
 from cluster.features.backups.rules.own_backups import WantedBackup
 from cluster.features.backups.rules.restore_plan import RestorePlan, check_restorable, joined
 from cluster.features.backups.rules.snapshot_restores import node_for, snapshot_parts
-from cluster.locality.homes import check_free, home_node
+from cluster.locality.homes import check_free, home_node, node_with_data
 from cluster.model.services.cron import time_text
 from cluster.model.units import Timestamp
 from cluster.model.volumes.offsite import OffsiteSnapshot

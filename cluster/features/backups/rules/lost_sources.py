@@ -20,13 +20,12 @@ from cluster.features.backups.rules.lost_volumes import (
 )
 from cluster.features.backups.rules.obstacles import Stranded, stranded
 from cluster.locality.exchanges import unfinished_volumes
-from cluster.locality.homes import home_node, homes_of
+from cluster.locality.homes import home_node, homes_of, node_with_data
 from cluster.locality.renewal import is_dispensable, is_renewable
 from cluster.locality.restored import doubt_about
 from cluster.locality.storage import Storage, StorageGroup, Use, storage_map, uses_of
 from cluster.locality.twins import twins_at
 from cluster.locality.vanished import may_begin_empty
-from cluster.model.nodes.node import Node
 from cluster.model.services.service import Service
 from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState
@@ -104,12 +103,6 @@ def must_not_go_back(state: ClusterState, name: str) -> bool:
         return False
     group = storage_map(state).group_of(Storage("volume", name))
     return _has_live_member(state, group, [one for one in group.volumes if is_awaited(state, one)])
-
-
-def node_with_data(state: ClusterState, name: str) -> Node | None:
-    """Return the node that is ready and has the data of a volume; None if the volume is lost."""
-    node = home_node(state, name)
-    return node if node and node.has_volume(name) and node.status.state == "ready" else None
 
 
 def source_of(

@@ -123,7 +123,7 @@ class _Drain:
         leaving = {task.place: task for task in (*waiting, *here)}
         if not leaving:
             return None
-        if service.spec.is_job or service.timetable is not None:
+        if service.ends_by_itself:
             return _effect(service, "interrupted", "The run that is under way there is cut off.")
         kept = {task.place for task in lasting if task.is_serving} - leaving.keys()
         sentences = [f"It keeps {counted(len(kept), 'task')} on other nodes."] if kept else []

@@ -198,7 +198,7 @@ class _Loss:
 
     def of_service(self, service: Service, lost: Sequence[Task]) -> Effect:
         """Return what becomes of a service that has these tasks on the node."""
-        if service.spec.is_job or service.timetable is not None:
+        if service.ends_by_itself:
             return _effect(service, "interrupted", "The run that is under way there is cut off.")
         tasks = self._before.tasks_of_service(service.id)
         serving = (task for task in tasks if _is_serving(self._before, task))

@@ -18,7 +18,6 @@ from cluster.features.backups.rules.lost_sources import (
     Source,
     is_awaited,
     losses_of,
-    node_with_data,
 )
 from cluster.features.backups.rules.lost_volumes import (
     age_of,
@@ -28,7 +27,7 @@ from cluster.features.backups.rules.lost_volumes import (
 )
 from cluster.features.backups.rules.obstacles import owner_name, shown_name
 from cluster.features.backups.rules.partial_runs import about_newer
-from cluster.locality.homes import home_node, homes_of
+from cluster.locality.homes import home_node, homes_of, node_with_data
 from cluster.locality.place import DAY_NS, Offer
 from cluster.locality.places import suits
 from cluster.locality.storage import Storage, storage_map

@@ -15,7 +15,6 @@ from cluster.commands.stack_revisions import services_of_stack
 from cluster.errors import FailedPrecondition, NotFound
 from cluster.features.backups.rules import groups, lost_volumes, offers, stack_runs
 from cluster.features.backups.rules.groups import BackupSet
-from cluster.features.backups.rules.lost_sources import node_with_data
 from cluster.features.backups.rules.obstacles import lacking_with, shown_name
 from cluster.features.backups.rules.partial_runs import about_newer
 from cluster.features.backups.rules.restore_plan import (
@@ -32,7 +31,7 @@ from cluster.features.backups.rules.restore_plan import (
     parts_from,
 )
 from cluster.features.volumes.rules import why_not_on
-from cluster.locality.homes import check_free, homes_of
+from cluster.locality.homes import check_free, homes_of, node_with_data
 from cluster.locality.renewal import is_renewable
 from cluster.locality.restored import check_certain
 from cluster.locality.storage import Storage, storage_map

@@ -8,7 +8,6 @@ from cluster.errors import FailedPrecondition, NotFound, Unavailable
 from cluster.features.backups.rules.anonymous import anonymous_with
 from cluster.features.backups.rules.groups import BackupGroup, volumes_in
 from cluster.features.backups.rules.health import max_age_ns
-from cluster.features.backups.rules.lost_sources import node_with_data
 from cluster.features.backups.rules.offsite import groups_with, labels_of
 from cluster.features.backups.rules.offsite_choice import choose_beside
 from cluster.features.backups.rules.restore_plan import (
@@ -22,7 +21,7 @@ from cluster.features.backups.rules.restore_plan import (
     check_restorable,
 )
 from cluster.features.volumes.rules import companions, why_not_on
-from cluster.locality.homes import homes_of, load_target
+from cluster.locality.homes import homes_of, load_target, node_with_data
 from cluster.locality.places import VolumePlaces
 from cluster.locality.renewal import is_renewable
 from cluster.locality.restored import name_for_commands

@@ -85,8 +85,7 @@ def sets_at(state: ClusterState, names: Sequence[str], moment: Timestamp) -> lis
 def moments_of(state: ClusterState, name: str, *, former: bool = False) -> set[Timestamp]:
     """Return the moments of a volume's backups; those of replaced data only with `former`."""
     home = homes_of(state).get(name)
-    kept = (backup for node in state.nodes.find("copy", name) for backup in node.backups)
-    own = (backup for backup in kept if backup.volume == name)
+    own = backups_of(state, name)
     return {backup.taken_at for backup in own if former or is_current(backup, home)}
 
 

@@ -26,6 +26,7 @@ from cluster.model.volumes.volume import is_own
 from cluster.model.volumes.volume_recovery import ASIDE_LABEL
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
+from cluster.runtime.task_group import wait_at_most
 
 LOW_FREE_SHARE: Final = 0.15
 LOW_RESERVES: Final = 3
@@ -103,9 +104,7 @@ class DiskSurvey:
             self._engine_directories = engine_directories
             self._is_done.clear()
             self._is_wanted.set()
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(WAIT_S):
-                    await self._is_done.wait()
+            await wait_at_most(WAIT_S, self._is_done.wait())
         return tuple(
             self._report(disk, limits_pushes=directory in near_limit)
             for directory, disk in filling.items()
