@@ -120,8 +120,7 @@ def _check_all_answer(
             f" {name_some(silent, _NAMED)}, which cannot be asked now: try again, or name the"
             " service's node in deploy.placement.constraints, as in [node.hostname == NODE]"
         )
-        error.about("service", service.spec.name)
-        raise error
+        raise error.about("service", service.spec.name)
 
 
 def _is_silent(node: Node, reports: Reports) -> bool:
@@ -151,5 +150,4 @@ def _refusal(
         " name the right node in deploy.placement.constraints, as in [node.hostname == NODE], or"
         " add `x-stack: {same_on_all_nodes: true}` to a mount for which any node will do"
     )
-    error.about("service", service.spec.name)
-    return error
+    return error.about("service", service.spec.name)

@@ -16,7 +16,7 @@ from typing import Any, Final
 from aiohttp import web
 
 from cluster.api.transport.http_framing import Head, MalformedMessage, error_message
-from cluster.api.transport.tls_protocol import UNAUTHENTICATED_CLIENT
+from cluster.api.transport.tls_protocol import UNAUTHENTICATED_CLIENT, LayeredTransport
 from cluster.model.units import KIB_BYTES
 from cluster.rpc.connection_limit import FREE_BYTES, ConnectionLimit, UnauthenticatedClient
 
@@ -236,13 +236,12 @@ def _passing_body_bytes(head: Head) -> int:
     return size_bytes if size_bytes <= _MAX_BODY_BYTES else 0
 
 
-class _GatedTransport(asyncio.Transport):
+class _GatedTransport(LayeredTransport):
     """The connection as the protocol behind the gate sees it."""
 
     def __init__(self, gate: RequestGate, transport: asyncio.Transport) -> None:
-        super().__init__()
+        super().__init__(transport)
         self._gate = gate
-        self._below = transport
 
     def write(self, data: Any) -> None:
         self._gate.responding(len(data))
@@ -256,18 +255,6 @@ class _GatedTransport(asyncio.Transport):
 
     def close(self) -> None:
         self._below.close()
-
-    def abort(self) -> None:
-        self._below.abort()
-
-    def is_closing(self) -> bool:
-        return self._below.is_closing()
-
-    def pause_reading(self) -> None:
-        self._below.pause_reading()
-
-    def resume_reading(self) -> None:
-        self._below.resume_reading()
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
         if name == UNAUTHENTICATED_CLIENT:

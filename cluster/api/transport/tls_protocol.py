@@ -269,15 +269,34 @@ class _Session:
     context: ssl.SSLContext
 
 
-class TlsTransport(asyncio.Transport):
+class LayeredTransport(asyncio.Transport):
+    """A transport on top of another one, to which it leaves aborting and the flow of reading."""
+
+    def __init__(self, below: asyncio.Transport) -> None:
+        super().__init__()
+        self._below = below
+
+    def abort(self) -> None:
+        self._below.abort()
+
+    def is_closing(self) -> bool:
+        return self._below.is_closing()
+
+    def pause_reading(self) -> None:
+        self._below.pause_reading()
+
+    def resume_reading(self) -> None:
+        self._below.resume_reading()
+
+
+class TlsTransport(LayeredTransport):
     """The connection as the inner protocol sees it."""
 
     def __init__(
         self, protocol: TlsProtocol, transport: asyncio.Transport, tls: ssl.SSLObject
     ) -> None:
-        super().__init__()
+        super().__init__(transport)
         self._protocol = protocol
-        self._below = transport
         self._certificate = tls.getpeercert()
         self._session = _Session(tls.context)
         self._has_ended = False
@@ -299,18 +318,6 @@ class TlsTransport(asyncio.Transport):
     def close(self) -> None:
         self.write_eof()
         self._below.close()
-
-    def abort(self) -> None:
-        self._below.abort()
-
-    def is_closing(self) -> bool:
-        return self._below.is_closing()
-
-    def pause_reading(self) -> None:
-        self._below.pause_reading()
-
-    def resume_reading(self) -> None:
-        self._below.resume_reading()
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
         """Return what is known of the connection, also under `UNAUTHENTICATED_CLIENT`."""

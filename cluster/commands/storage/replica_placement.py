@@ -92,8 +92,7 @@ def _unfit(service: Service, storage: Storage, limit: str) -> FailedPrecondition
         f" {storage}, which {limit} does not allow: remove that setting, or add {of_each_node}."
         " Members that replicate each other need {{.Task.Slot}} in its name, or `mode: global`"
     )
-    error.about("service", service.spec.name)
-    return error
+    return error.about("service", service.spec.name)
 
 
 def _unchosen(service: Service, storage: Storage, spread: Storage) -> FailedPrecondition:
@@ -102,5 +101,4 @@ def _unchosen(service: Service, storage: Storage, spread: Storage) -> FailedPrec
         f" {spread} on each of their nodes: choose one first, with"
         f" `stack volume use {quote(spread.name)} NODE`"
     )
-    error.about("service", service.spec.name)
-    return error
+    return error.about("service", service.spec.name)
