@@ -374,9 +374,6 @@ def test_twenty_names_are_issued_and_renewed_for_two_replicas_without_a_failed_c
         assert get(cluster, brief.root, "https://n[0-19].test/", "-k").count(" 200") == 20
 
 
-@pytest.mark.variant(
-    of="test_ports_and_virtual_addresses_follow_updates_scaling_and_drains_under_load"
-)
 def test_no_request_is_lost_during_updates_scaling_a_drain_and_a_move_of_the_proxy(
     cluster: Cluster, authority: Authority, tmp_path: Path
 ) -> None:
