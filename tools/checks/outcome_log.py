@@ -132,4 +132,6 @@ def _text(report: pytest.TestReport) -> Iterator[str]:
         yield str(report.longrepr[2])
     elif report.failed:
         yield report.longreprtext
-        yield from (f"\n--- {title}\n{text}" for title, text in report.sections)
+        for title, text in report.sections:
+            if not title.startswith("Captured log"):  # standard error has those lines with fields
+                yield f"\n--- {title}\n{text}"
