@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from stack.check.refusals import translated
-from stack.cli.projects import project_paths
+from stack.cli.projects import deployable
 from stack.project_files.tracked import Tracked
 from tests.simulation.shop_checkouts import Shop, shop
 
@@ -642,9 +642,7 @@ def test_bind_mounts_that_no_label_holds_are_unchanged(
 ) -> None:
     shop.write({"conf/a": "a", "conf/state/b": "b"})
     with monkeypatch.context() as earlier:
-        earlier.setattr(
-            project_paths, "stack_with_paths", lambda loaded, *_, **__: translated(loaded)
-        )
+        earlier.setattr(deployable, "stack_with_paths", lambda loaded, *_, **__: translated(loaded))
         web = with_replicas("./conf:/conf:ro", "./up:/up")
         shop.deploy(web=web, db=["./conf/state:/state", ".:/all:ro"])
     assert "warning" not in shop.deploy("--dry-run")

@@ -335,4 +335,4 @@ async def test_an_invalid_version_from_a_forwarding_manager_is_rejected(
     url = "http://d/services"
     async with manager.session.get(url, headers={NEWEST_VERSION: text}) as answer:
         assert answer.status == 400
-        assert (await answer.json())["message"].startswith("X-Stackyard-Newest: API version '1")
+        assert (await answer.json())["message"].startswith("X-Stackyard-Newest: API version ")

@@ -18,7 +18,6 @@ from cluster.api.tokens import token_time
 from cluster.api.tokens.token_time import TokenTime
 from cluster.api.tokens.token_views import TokenViews
 from cluster.commands.access.token_scope import visible
-from cluster.model.tasks import task_templates
 from cluster.rules import secrets_configs
 from stack.engine_api.project_files import ARCHIVE_LABEL, Entry, pack
 from tests.compat.memory_node import counting_ids
@@ -55,7 +54,7 @@ async def test_no_work_that_grows_with_a_request_runs_in_the_event_loop(
         monkeypatch.setattr(module, name, observed)
 
     observe(decoding, "check_values")
-    observe(task_templates, "check_file")
+    observe(secrets_configs, "check_file")
     observe(secrets_configs, "unpack")
     observe(services, "service_json")
     labels = {"com.docker.stack.namespace": "shop"}

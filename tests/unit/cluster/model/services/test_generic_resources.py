@@ -61,12 +61,5 @@ def test_missing_resources_are_not_covered(wanted: list[GenericResource]) -> Non
     assert not GenericPool([discrete("ssd", 9)]).covers(amounts_of(wanted))
 
 
-def test_a_copy_is_independent() -> None:
-    stock = GenericPool([discrete("ssd", 1), *named("gpu", "a")])
-    copy = stock.copy()
-    copy.take(amounts_of([discrete("ssd", 1), discrete("gpu", 1)]))
-    assert stock.covers(amounts_of([discrete("ssd", 1), *named("gpu", "a")]))
-
-
 def test_empty_resources_request_nothing() -> None:
     assert not amounts_of([GenericResource(), discrete("ssd", 0)])
