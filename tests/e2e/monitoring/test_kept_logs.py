@@ -66,7 +66,6 @@ def test_a_flood_neither_fills_the_disk_nor_removes_other_logs(tight: Cluster) -
     assert not kept.exists()
 
 
-@pytest.mark.variant(of="test_the_output_of_a_run_is_found_later_except_with_read_only_access")
 def test_runs_steps_and_long_lines_are_kept_and_other_drivers_are_left_alone(
     cluster: Cluster,
 ) -> None:

@@ -105,10 +105,7 @@ ABSENT = {
     "stackyard_schedule_last_success_timestamp_seconds",
     "stackyard_schedule_next_run_timestamp_seconds",
     "stackyard_schedule_running",
-    "stackyard_volume_copies_missing",  # with backups on nodes
-    "stackyard_volume_copy_max_age_seconds",
-    "stackyard_volume_copy_timestamp_seconds",
-    "stackyard_volume_last_proof_timestamp_seconds",
+    "stackyard_volume_last_proof_timestamp_seconds",  # after a restore test
     "stackyard_volume_proof_failed",
     "stackyard_elsewhere_failing",  # with a destination
     "stackyard_elsewhere_max_age_seconds",
