@@ -38,6 +38,8 @@ class ClientHost:
             run("ip", "-n", self._namespace, "address", "add", address, "dev", "eth0")
             address = f"{self.address6}/{SUBNET6.prefixlen}"
             run("ip", "-n", self._namespace, "address", "add", address, "dev", "eth0", "nodad")
+            # Else the link's own address comes seconds later, and Chromium drops its requests then.
+            run(*self.argv("sh", "-c", "echo 0 >/proc/sys/net/ipv6/conf/eth0/accept_dad"))
             for device in ("lo", "eth0"):
                 run("ip", "-n", self._namespace, "link", "set", device, "up")
             yield self

@@ -17,6 +17,8 @@ const TIMEOUT_MS = 30_000;
 export const link = makeCell({ state: "up" });
 export const session = makeCell(null); // {CanWrite, Name, Server, Stacks, CanSignOut, CsrfToken}; null: not known yet
 
+let signIns = 0; // tells the requests of the present session from those of an earlier one
+
 export class ApiError extends Error {
   constructor(status, message) {
     super(message);
@@ -96,6 +98,7 @@ export async function loadSession() {
 
 export async function signIn(token) {
   await send("POST", "/ui/session", { Token: token });
+  signIns += 1;
   return loadSession();
 }
 
@@ -116,6 +119,7 @@ async function request(
     url.searchParams.set(name, typeof value === "object" ? JSON.stringify(value) : value);
   }
   const limits = [signal, isStream ? null : AbortSignal.timeout(timeoutMs)].filter(Boolean);
+  const signInsBefore = signIns;
   let answer;
   try {
     answer = await fetch(url, {
@@ -136,8 +140,10 @@ async function request(
   const isSession = path === "/ui/session" && method !== "DELETE";
   // `stack ui` or a proxy answers, but not the manager behind it
   if (answer.status === 502 || answer.status === 504) setLink("lost");
-  else if (answer.status === 401) setLink("signed-out");
-  else if (link.get().state !== "signed-out" || (isSession && answer.ok)) setLink("up");
+  else if (answer.status === 401) {
+    // A long poll with a removed token may be refused after somebody has signed in again.
+    if (signIns === signInsBefore) setLink("signed-out");
+  } else if (link.get().state !== "signed-out" || (isSession && answer.ok)) setLink("up");
   if (!answer.ok) throw new ApiError(answer.status, await messageOf(answer));
   return answer;
 }
