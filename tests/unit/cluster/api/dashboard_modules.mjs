@@ -10,6 +10,7 @@ Map.groupBy ??= (items, keyOf) => {
   return groups;
 };
 const load = (name) => import(`${process.env.PAGE}/${name}.js`);
+const { get, link, signIn } = await load("api");
 const { serverTime, setClock } = await load("clock");
 const { differencesOf, revisionChanges, revisionOutcomes } = await load("differences");
 const { isFull, KEPT, makeJoiner, readLog, withLines } = await load("log_lines");
@@ -445,4 +446,20 @@ test("a task that is unhealthy or does not listen is not shown as running", () =
   const stateWith = (more) => taskOf({ Spec: {}, Status: { State: "running", ...more } }).state;
   assert.equal(stateWith({ UnhealthySince: "2026-01-01T00:00:00Z" }), "unhealthy");
   assert.equal(stateWith({ ClosedPorts: [80] }), "not listening");
+});
+
+test("only a refusal in the present session signs out", async () => {
+  const refusal = () => new Response("{}", { status: 401 });
+  const late = Promise.withResolvers();
+  globalThis.fetch = () => late.promise;
+  const poll = get("/services");
+  globalThis.fetch = async () => new Response("{}");
+  await signIn("stk_new");
+  late.resolve(refusal());
+  await assert.rejects(poll);
+  assert.equal(link.get().state, "up");
+
+  globalThis.fetch = async () => refusal();
+  await assert.rejects(get("/services"));
+  assert.equal(link.get().state, "signed-out");
 });
