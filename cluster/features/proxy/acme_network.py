@@ -1,7 +1,7 @@
 """Sends the requests of the library `acme`, for the module `acme` and in threads.
 
 The library signs requests and keeps their nonces. This module adds the roots to trust, the pause
-that a server asks for, repetitions, and an end at the caller's wish.
+that a server asks for, repetitions, and cancellation.
 """
 
 import asyncio
