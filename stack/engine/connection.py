@@ -15,6 +15,7 @@ import re
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from datetime import datetime
 from functools import partial
 from http import HTTPStatus
@@ -247,7 +248,7 @@ class Connection:
         method: str = "GET",
         timeout_s: float | None = None,
     ) -> Iterator[bytes]:
-        """Send a request on a new connection and iterate over the response as it arrives.
+        """Send a request as `responding` does, and iterate over the response as it arrives.
 
         `timeout_s` is the timeout for the next bytes, None for no limit; the rest is as for
         `request`.
@@ -256,22 +257,79 @@ class Connection:
             EngineError: the server returned an error; see `stack.errors` for the subclasses.
             EngineUnreachable: there was no response, or it was interrupted.
         """
-        version = self._version()
+        with self.responding(method, path, query, headers, timeout_s=timeout_s) as response:
+            yield from response.chunks()
+
+    @contextmanager
+    def responding(
+        self,
+        method: str,
+        path: str,
+        query: Mapping[str, object] | None = None,
+        headers: Mapping[str, str] | None = None,
+        *,
+        timeout_s: float | None = None,
+    ) -> Iterator[Response]:
+        """Send a request, and yield a response whose body is still to be read; see `stream`.
+
+        A read borrows the open socket, as a new one costs round trips, and with SSH a process on
+        the server. Requests open another socket until the body has been read to its end.
+        """
         target = _target(path, query)
-        all_headers, _ = self._encoded(method, None, headers)
         try:
-            with open_socket(self.endpoint) as opened:
-                response = exchange(opened, method, version + target, all_headers)
-                self._offered_version = response.headers.get("api-version")
-                if self._adopt_offered_version(version, response.status):
-                    yield from self.stream(path, query, headers, method=method, timeout_s=timeout_s)
-                    return
+            opened, response = self._open_response(method, target, headers)
+            try:
                 if response.status >= HTTPStatus.BAD_REQUEST:
                     raise _error(response.status, response.read())
                 opened.settimeout(timeout_s)
-                yield from response.chunks()
+                yield response
+            finally:
+                self._return_socket(opened, response)
         except (HttpError, OSError) as error:
             raise self._unreachable(error) from None
+
+    def _open_response(
+        self, method: str, target: str, headers: Mapping[str, str] | None
+    ) -> tuple[socket, Response]:
+        version = self._version()
+        all_headers, _ = self._encoded(method, None, headers)
+        borrowed = self._take_socket() if method in {"GET", "HEAD"} else None
+        opened = borrowed or open_socket(self.endpoint)
+        try:
+            response = exchange(opened, method, version + target, all_headers)
+        except HttpError, OSError:
+            if borrowed is None:
+                raise
+            return self._open_response(method, target, headers)  # the server had closed it
+        self._offered_version = response.headers.get("api-version")
+        if self._adopt_offered_version(version, response.status):
+            opened.close()
+            return self._open_response(method, target, headers)
+        return opened, response
+
+    def _take_socket(self) -> socket | None:
+        """Take the open socket away from the requests, if there is one."""
+        with self._lock:
+            opened = self._socket
+            self._socket = None
+        if opened is not None:
+            opened.settimeout(TIMEOUT_S)
+        return opened
+
+    def _return_socket(self, opened: socket, response: Response) -> None:
+        """Keep a socket for the next request if it is free and needed, or else close it."""
+        if response.is_kept_open:
+            with self._lock:
+                if self._socket is None:
+                    self._socket = opened
+                    return
+        opened.close()
+
+    def open_ahead(self) -> None:
+        """Have ssh begin to open the session for a later request, while the command goes on."""
+        with self._lock, suppress(OSError):  # that request reports it
+            if self._socket is None and self.endpoint.scheme == "ssh":
+                self._socket = open_socket(self.endpoint)
 
     def begin(
         self,
@@ -282,11 +340,14 @@ class Connection:
         *,
         chunks: Iterable[bytes] | None = None,
         upgrade: str = "",
+        takes_socket: bool = False,
     ) -> tuple[Response, RawStream]:
         """Send a request on a new connection, and return once the head of the response is there.
 
         `chunks` is a tar archive in place of the body, which is sent as it comes, and `upgrade` the
-        protocol that follows the response, such as "tcp". The rest is as for `request`.
+        protocol that follows the response, such as "tcp". A caller that has just had a response
+        `takes_socket` in place of a new connection, except with TLS, which a `RawStream` has to
+        begin itself. The rest is as for `request`.
         """
         headers, payload = self._encoded(method, body)
         if upgrade:
@@ -295,7 +356,8 @@ class Connection:
             headers["Content-Type"] = "application/x-tar"
         target = f"{self._version()}{_target(path, query)}"
         try:
-            stream = open_stream(self.endpoint)
+            taken = self._take_socket() if takes_socket and not self.endpoint.tls else None
+            stream = open_stream(self.endpoint) if taken is None else RawStream(taken)
             response = exchange(stream, method, target, headers, payload, chunks)
             if response.status >= HTTPStatus.BAD_REQUEST:
                 try:

@@ -46,9 +46,11 @@ class Containers:
 
     def start_command(self, exec_id: str, *, tty: bool) -> tuple[RawStream, bytes]:
         """Start a command; returns its input and output, and what has arrived already."""
+        body = {"Detach": False, "Tty": tty}
         response, stream = self._connection.begin(
-            "POST", f"/exec/{exec_id}/start", body={"Detach": False, "Tty": tty}, upgrade="tcp"
+            "POST", f"/exec/{exec_id}/start", body=body, upgrade="tcp", takes_socket=True
         )
+        self._connection.open_ahead()  # for the exit code
         return stream, response.early_data()
 
     def start_command_detached(self, exec_id: str) -> None:
@@ -94,11 +96,11 @@ class Containers:
         """
         place = _path(container, "archive")
         try:
-            response, stream = self._connection.begin("HEAD", place, {"path": path})
+            with self._connection.responding("HEAD", place, {"path": path}) as response:
+                response.read()
         except EngineError:
             next(self.archive(container, path), None)  # raises it again, with the server's reason
             raise
-        stream.close()
         try:
             content = json.loads(base64.b64decode(response.headers[_STAT_HEADER]))
         except KeyError, ValueError:
@@ -119,7 +121,9 @@ class Containers:
             "noOverwriteDirNonDir": "true",
             "copyUIDGID": "true" if keep_owner else None,
         }
-        response, stream = self._connection.begin("PUT", place, query, chunks=archive)
+        response, stream = self._connection.begin(
+            "PUT", place, query, chunks=archive, takes_socket=True
+        )
         response.read()
         stream.close()
 

@@ -70,6 +70,7 @@ class EngineServer:
         self.headers: dict[str, str] = {}  # further ones of each response
         self.api_version = "1.41"  # the newest that is served
         self.requests: list[str] = []
+        self.connections = 0
         self.filters: list[dict[str, list[str]]] = []  # of lists, as asked for
         self.bodies: list[Json] = []
         self.warnings: list[str] = []
@@ -556,6 +557,7 @@ def serving(engine: EngineServer, directory: Path) -> Iterator[str]:
 
         def get_request(self) -> Any:
             connection, _ = super().get_request()
+            engine.connections += 1
             return connection, ("client", 0)
 
         def handle_error(self, request: Any, client_address: Any) -> None:
