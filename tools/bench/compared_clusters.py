@@ -47,7 +47,7 @@ def ready_nodes(socket: Path) -> int:
     return sum(node["Status"]["State"] == "ready" for node in call(socket, "GET", "/nodes"))
 
 
-def until(condition: Callable[[], bool], what: str) -> None:
+def until(condition: Callable[[], bool], what: str, *, look_s: float = LOOK_S) -> None:
     """Look until a condition holds, as often for every subject."""
     end = time.monotonic() + LIMIT_S
     while True:
@@ -56,4 +56,4 @@ def until(condition: Callable[[], bool], what: str) -> None:
                 return
         if time.monotonic() > end:
             raise SystemExit(f"not within {LIMIT_S:.0f} s: {what}")
-        time.sleep(LOOK_S)
+        time.sleep(look_s)

@@ -1,4 +1,4 @@
-"""A private registry on a host of the lab."""
+"""A registry on a host of the lab."""
 
 import contextlib
 import json
@@ -18,16 +18,19 @@ _LIMIT_S = 30
 _ASK = """
 import sys, urllib.request as u, urllib.error as e
 try:
-    u.urlopen(sys.argv[1], timeout=3)
+    print(u.urlopen(sys.argv[1], timeout=3).status, end="")
 except e.HTTPError as error:
     print(error.code, end="")
 """
 
 
 class Registry:
-    """Debian's docker-registry with one account; `start` and `stop` keep what it holds."""
+    """Debian's docker-registry with one account; `start` and `stop` keep what it holds.
 
-    def __init__(self, lab: Lab, host: int, directory: Path) -> None:
+    One that `is_public` asks nobody for a password.
+    """
+
+    def __init__(self, lab: Lab, host: int, directory: Path, *, is_public: bool = False) -> None:
         self._program = tool("docker-registry") / "usr/bin/docker-registry"
         self._lab = lab
         self._host = host
@@ -42,6 +45,8 @@ class Registry:
             "http": {"addr": f"{self.address}"},
             "auth": {"htpasswd": {"realm": "lab", "path": str(self._accounts)}},
         }
+        if is_public:
+            del settings["auth"]
         self._config.write_text(json.dumps(settings))
         self._process: subprocess.Popen[bytes] | None = None
 
@@ -51,7 +56,7 @@ class Registry:
         self._accounts.write_text(f"{USER}:{_bcrypt(self.password)}\n")
 
     def start(self) -> None:
-        """Start it and wait until it asks for a password."""
+        """Start it and wait until it answers."""
         # of the host only its network: so the process is this program's child, and ends with a signal
         network = NETNS / self._lab.host(self._host).label
         command = ["nsenter", f"--net={network}", self._program, "serve", self._config]
@@ -62,7 +67,7 @@ class Registry:
         deadline = time.monotonic() + _LIMIT_S
         while time.monotonic() < deadline:
             with contextlib.suppress(LabError, urllib.error.URLError):
-                if self._lab.enter(self._host, "python3", "-c", _ASK, url).stdout == "401":
+                if self._lab.enter(self._host, "python3", "-c", _ASK, url).stdout:
                     return
             time.sleep(0.1)
         raise LabError(f"the registry at {self.address} does not answer")
