@@ -108,6 +108,10 @@ class EngineUnreachable(StackError):
     """The Engine API cannot be reached."""
 
 
+class LateResponse(EngineUnreachable):
+    """The server has responded before, and has not finished a request in time."""
+
+
 class ServerTooOld(StackError):
     """The server runs a release with which this client does not work."""
 

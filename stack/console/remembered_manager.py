@@ -9,14 +9,16 @@ backup that was restored for a rehearsal has the same ID.
 """
 
 import os
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from http import HTTPStatus
 from typing import Any
+from urllib.parse import quote
 
 from stack.console.manager_hosts import recorded_hosts
 from stack.console.terminal import one_line, say
 from stack.engine.client import EngineClient
+from stack.engine.early_responses import Request
 from stack.engine.endpoint import Endpoint, find_address, remembered_host
 from stack.engine.own_cluster import (
     NO_MANAGERS,
@@ -35,6 +37,8 @@ lazy from stack.engine_api.error_codes import ErrorCode
 _CONNECT_TIMEOUT_S = 8
 """How long a manager gets to accept the connection if there are others to try."""
 
+_MANAGERS = Request("GET", "/nodes?filters=" + quote('{"role": ["manager"]}', safe=""))
+
 
 class FollowingClient(EngineClient):
     """Chooses a manager before its first request, and again after that manager has failed."""
@@ -44,29 +48,31 @@ class FollowingClient(EngineClient):
         is_remembered = endpoint.is_personal or not endpoint.managers
         self._known = known_managers(os.environ) if is_remembered else NO_MANAGERS
 
-    def _attempt(self, method: str, path: str, *arguments: Any, **options: Any) -> Any:
-        """Send a request; only a GET is repeated if the connection is lost."""
-        self._version()
-        try:
-            response = super()._attempt(method, path, *arguments, **options)
-        except (EngineUnreachable, Unavailable) as error:
-            self._prefix = ""  # so that `_version` chooses a manager again
-            if method != "GET" or isinstance(error, Unavailable):
-                raise
-            self._version()
-            return super()._attempt(method, path, *arguments, **options)
-        if method != "GET" and path.startswith("/nodes/"):  # such as a promotion
+    def _attempt(self, request: Request) -> Any:
+        """Send a request; only a read is repeated if the connection is lost."""
+        with self._keeping_responses():
+            self._version([request] if request.changes_nothing else ())
+            try:
+                response = super()._attempt(request)
+            except (EngineUnreachable, Unavailable) as error:
+                self._prefix = ""  # so that `_version` chooses a manager again
+                if not request.changes_nothing or isinstance(error, Unavailable):
+                    raise
+                self._version()
+                return super()._attempt(request)
+        if request.method != "GET" and request.target.startswith("/nodes/"):  # such as a promotion
             with suppress(StackError):
                 self._learn_managers()
         return response
 
-    def _version(self) -> str:
+    def _version(self, reads: Sequence[Request] = ()) -> str:
         """Return the prefix of the API's paths; it is empty until a manager has been chosen."""
         if not self._prefix and not self.is_pinned:
-            self._choose_manager()
-        return super()._version()
+            with self._keeping_responses():
+                self._choose_manager(reads)
+        return super()._version(reads)
 
-    def _choose_manager(self) -> None:
+    def _choose_manager(self, reads: Sequence[Request]) -> None:
         """Connect to the first manager that has a leader, else to the first host that responds.
 
         That host's error then tells the user what is wrong.
@@ -82,7 +88,7 @@ class FollowingClient(EngineClient):
         for url, found in {one.url: one for one in (first, *others)}.items():
             self.endpoint = found._replace(token=first.token, connect_timeout_s=timeout_s)
             try:
-                if self._learn_managers():
+                if self._learn_managers(reads):
                     break
                 failures.append(f"{url} is not a manager, is locked or has no leader")
                 answering.append(self.endpoint)
@@ -105,13 +111,14 @@ class FollowingClient(EngineClient):
         if self.endpoint.url != first.url:
             say(f"warning: {failures[0]}; going on with {self.endpoint.url}", err=True)
 
-    def _learn_managers(self) -> bool:
+    def _learn_managers(self, reads: Sequence[Request] = ()) -> bool:
         """Remember the managers that the connected one lists; return whether it can list them.
 
         Raises:
             EngineUnreachable: it does not respond, or manages another cluster.
         """
-        super()._version()
+        is_listed = self.endpoint.is_personal or not self.endpoint.managers
+        super()._version([_MANAGERS, *reads] if is_listed else reads)
         if self.endpoint.is_personal:
             self._learn_token_hosts()
         if self.endpoint.managers:
@@ -119,11 +126,11 @@ class FollowingClient(EngineClient):
         url = self.endpoint.url
         known = self._known.by_id
         try:
-            nodes = super()._attempt("GET", "/nodes", {"filters": {"role": ["manager"]}})
+            nodes = self._result(_MANAGERS)
             ids = {node["ID"] for node in nodes}
         except Unavailable:
             nodes = []
-            swarm = super()._attempt("GET", "/info")["Swarm"]
+            swarm = self._result(Request("GET", "/info"))["Swarm"]
             ids = {swarm["NodeID"]} if swarm.get("ControlAvailable") else set()
         if known and ids and ids.isdisjoint(known):
             raise EngineUnreachable(f"{url} manages another cluster now, or a restored one")
@@ -135,7 +142,7 @@ class FollowingClient(EngineClient):
     def _learn_token_hosts(self) -> None:
         """Remember where the managers accept the personal token."""
         urls = {}
-        for node in super()._attempt("GET", "/nodes", {"filters": {"role": ["manager"]}}):
+        for node in self._result(_MANAGERS):
             with suppress(
                 UsageError
             ):  # an invalid label must not stop the command that corrects it

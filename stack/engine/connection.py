@@ -5,6 +5,7 @@ It negotiates the API version, refuses a server that is too old, and raises the 
 of a second.
 
 Reads, and writes that say so, are repeated when an election cuts them off (`Connection.repeated`).
+Requests that do not depend on each other share a round trip (`Connection.reading_ahead`).
 
 This module matches text of Docker Swarm.
 """
@@ -14,7 +15,7 @@ import os
 import re
 import sys
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from datetime import datetime
 from functools import partial
@@ -25,6 +26,7 @@ from typing import Any, Self
 from urllib.parse import quote, urlencode
 lazy import copy
 
+from stack.engine.early_responses import Answer, EarlyResponses, Request
 from stack.engine.endpoint import (
     DOCKER_SOCKET,
     GET_A_CLUSTER,
@@ -32,7 +34,7 @@ from stack.engine.endpoint import (
     Endpoint,
     find_endpoint,
 )
-from stack.engine.http_connection import HttpError, Response, exchange
+from stack.engine.http_connection import HttpError, Message, Response, exchange, exchange_all
 from stack.engine.transport import TIMEOUT_S, open_socket
 from stack.engine_api.docker_phrases import OUT_OF_SEQUENCE, PAGE_NOT_FOUND
 from stack.engine_api.losses import NO_CONSENT, loss_from
@@ -42,6 +44,7 @@ from stack.errors import (
     CutOff,
     EngineError,
     EngineUnreachable,
+    LateResponse,
     NotFound,
     OutOfSequence,
     ServerTooOld,
@@ -53,6 +56,9 @@ lazy from stack.engine.raw_stream import RawStream, open_stream  # few commands 
 lazy from stack.engine_api.error_codes import ErrorCode
 
 NEWEST_API = (1, 50)
+
+_NEWEST_PREFIX = f"/v{NEWEST_API[0]}.{NEWEST_API[1]}"
+_PING = Request("GET", "/_ping", is_versioned=False)
 
 OUTAGE_S = TIMEOUT_S
 """A manager that restarts is back within this time. A request that has timed out has used it up."""
@@ -83,8 +89,19 @@ _ADVICE = rf'"docker ({"|".join(_COMMANDS)})(?![\w-])'
 _GRPC_PREFIX = "(?s)^rpc error: code = .*? desc = "  # of some messages of Docker's managers
 
 
+class _Late(TimeoutError):
+    """A server that has responded before does not respond in time."""
+
+
+class _Noted(BaseException):
+    """Ends a call of `Connection.reading_ahead` at its first request; no handler may catch it."""
+
+    def __init__(self, request: Request) -> None:
+        self.request = request
+
+
 class Connection:
-    """Sends requests one after the other, also those of several threads."""
+    """Sends the requests of a command on one connection, also those of several threads."""
 
     def __init__(self, endpoint: Endpoint) -> None:
         self.endpoint = endpoint
@@ -92,9 +109,12 @@ class Connection:
         self._offered_version: str | None = None  # the newest version in the server's last response
         self._date = ""  # of the server's last response
         self._date_at_s = 0.0  # when that arrived, by this process's monotonic clock
-        self._may_be_older = False  # the last response was of a cluster, and named no release
+        self._may_be_older = False  # the last ping was answered by a cluster that named no release
         self._socket: socket | None = None
         self._lock = RLock()
+        self._early = EarlyResponses()  # shared with the connections that `another` returns
+        self._readers_ahead = 0  # how many contexts of `reading_ahead` are open
+        self._is_noting = False  # requests are noted for `reading_ahead`, and not sent
         self.default_headers: Mapping[str, str] = {}
         self.consent = NO_CONSENT  # goes with every change by `request`
         self.timeout_s = TIMEOUT_S  # for the response to a `request`
@@ -119,6 +139,7 @@ class Connection:
         other.timeout_s = TIMEOUT_S
         other._socket = None  # noqa: SLF001
         other._lock = RLock()  # noqa: SLF001
+        other._readers_ahead = 0  # noqa: SLF001
         return other
 
     def __enter__(self) -> Self:
@@ -156,6 +177,7 @@ class Connection:
         *,
         newest: bool = False,
         is_repeatable: bool = False,
+        changes_nothing: bool = False,
     ) -> Any:
         """Send a request.
 
@@ -167,6 +189,7 @@ class Connection:
             headers: additional headers.
             newest: use the server's newest API version, even if it is unknown here.
             is_repeatable: a second such request does no harm, as with any GET.
+            changes_nothing: what was read ahead stays true, as after any GET.
 
         Returns:
             The decoded JSON of the response, its bytes if it is binary, or None if it has no body.
@@ -175,8 +198,78 @@ class Connection:
             EngineError: the server returned an error; see `stack.errors` for the subclasses.
             EngineUnreachable: there was no response.
         """
-        attempt = partial(self._attempt, method, path, query, body, headers, newest=newest)
-        return self.repeated(attempt) if is_repeatable or method == "GET" else attempt()
+        target = _target(path, query)
+        if method != "GET" and self.consent != NO_CONSENT:
+            target += ("&" if "?" in target else "?") + urlencode(self.consent.as_query())
+        own_headers, payload = _encoded(method, body, headers)
+        is_read = changes_nothing or method == "GET"
+        request = Request(method, target, payload, tuple(own_headers.items()), not newest, is_read)
+        with self._lock:  # another thread may be noting its requests
+            if self._is_noting:
+                assert is_read or is_repeatable, "a response that comes ahead may be lost"
+                raise _Noted(request)
+        attempt = partial(self._attempt, request)
+        return self.repeated(attempt) if is_read or is_repeatable else attempt()
+
+    @contextmanager
+    def reading_ahead(self, *calls: Callable[[], object]) -> Iterator[None]:
+        """Send the first request of each call now, all in one round trip and in this order.
+
+        Within the context, the same requests get those responses, errors included. So the code in
+        it makes its calls as always, and is only faster. It must not poll for what was read ahead.
+
+        Each call is ended at its first request, so it must do nothing else before that. The request
+        may be a change that is repeatable, and the code in the context must then make it too. Any
+        change outdates what was read before it. Contexts may be nested, and send only what is new.
+        """
+        requests = [request for call in calls for request in self._first_request_of(call)]
+        with self._keeping_responses():
+            with suppress(EngineError):  # of the ping; the requests themselves report it
+                self.repeated(partial(self._send_ahead, requests))
+            yield
+
+    def forget_reads(self) -> None:
+        """Have further requests sent, although they were read ahead."""
+        self._early.drop_reads()
+
+    @contextmanager
+    def _keeping_responses(self) -> Iterator[None]:
+        self._readers_ahead += 1
+        try:
+            yield
+        finally:
+            self._readers_ahead -= 1
+            if not self._readers_ahead:
+                self._early.drop_all()
+
+    def _first_request_of(self, call: Callable[[], object]) -> list[Request]:
+        with self._lock:
+            self._is_noting = True
+            try:
+                call()
+            except _Noted as noted:
+                return [noted.request]
+            finally:
+                self._is_noting = False
+        return []
+
+    def _send_ahead(self, requests: Sequence[Request]) -> None:
+        """Send those requests that have no response yet, and keep the responses."""
+        are_reads = all(request.changes_nothing for request in requests)
+        if requests:
+            self._version(requests if are_reads else ())
+        if are_reads:
+            requests = [request for request in requests if not self._early.has(request)]
+        if requests:
+            self._keep(requests, self._prefix)
+
+    def _keep(self, requests: Sequence[Request], prefix: str) -> None:
+        """Send requests together, and keep the responses that their version has not spoiled."""
+        requests = list(dict.fromkeys(requests))
+        for request, answer in zip(requests, self._exchange(requests, prefix), strict=False):
+            is_of_other_version = request.is_versioned and prefix != self._offered_prefix()
+            if answer.status != HTTPStatus.BAD_REQUEST or not is_of_other_version:
+                self._early.add(request, answer)
 
     def repeated[T](self, attempt: Callable[[], T]) -> T:
         """Call `attempt` again while elections cut its requests off, for up to `OUTAGE_S`.
@@ -217,27 +310,25 @@ class Connection:
             return self.is_patient and self._has_served
         return self.is_patient and bool(self._outage_ends_s)  # else it has another cause
 
-    def _attempt(
-        self,
-        method: str,
-        path: str,
-        query: Mapping[str, object] | None = None,
-        body: object = None,
-        headers: Mapping[str, str] | None = None,
-        *,
-        newest: bool = False,
-    ) -> Any:
-        """Send a `request` once."""
-        path = _target(path, query)
-        if method != "GET" and self.consent != NO_CONSENT:
-            path += ("&" if "?" in path else "?") + urlencode(self.consent.as_query())
-        version = "" if newest else self._version()
-        try:
-            return self._exchange(method, version + path, body, headers)
-        except EngineError as error:
-            if not self._adopt_offered_version(version, error.status):
-                raise
-        return self._exchange(method, self._prefix + path, body, headers)
+    def _attempt(self, request: Request) -> Any:
+        """Send a `request` once, unless its response is there."""
+        if self._prefix or not request.is_versioned:
+            return self._result(request)
+        with self._keeping_responses():
+            self._version([request] if request.changes_nothing else ())
+            return self._result(request)
+
+    def _result(self, request: Request) -> Any:
+        """Return what the response to a request says; the version must be negotiated."""
+        answer = self._early.take(request) if self._readers_ahead else None
+        if answer is None:
+            version = self._prefix
+            (answer,) = self._exchange([request], version)
+            if request.is_versioned and self._adopt_offered_version(version, answer.status):
+                (answer,) = self._exchange([request], self._prefix)
+        if answer.status >= HTTPStatus.BAD_REQUEST:
+            raise _error(answer.status, answer.data)
+        return _decode(answer.content_type, answer.data)
 
     def stream(
         self,
@@ -276,6 +367,7 @@ class Connection:
         the server. Requests open another socket until the body has been read to its end.
         """
         target = _target(path, query)
+        self.forget_reads()  # time passes, and the request may be a change
         try:
             opened, response = self._open_response(method, target, headers)
             try:
@@ -292,7 +384,8 @@ class Connection:
         self, method: str, target: str, headers: Mapping[str, str] | None
     ) -> tuple[socket, Response]:
         version = self._version()
-        all_headers, _ = self._encoded(method, None, headers)
+        own_headers, _ = _encoded(method, None, headers)
+        all_headers = self._all_headers(own_headers)
         borrowed = self._take_socket() if method in {"GET", "HEAD"} else None
         opened = borrowed or open_socket(self.endpoint)
         try:
@@ -349,7 +442,9 @@ class Connection:
         `takes_socket` in place of a new connection, except with TLS, which a `RawStream` has to
         begin itself. The rest is as for `request`.
         """
-        headers, payload = self._encoded(method, body)
+        own_headers, payload = _encoded(method, body)
+        headers = self._all_headers(own_headers)
+        self.forget_reads()  # time passes, and the request may be a change
         if upgrade:
             headers.update({"Connection": "Upgrade", "Upgrade": upgrade})
         if chunks is not None:
@@ -368,11 +463,17 @@ class Connection:
             raise self._unreachable(error) from None
         return response, stream
 
-    def _version(self) -> str:
-        """Return the path prefix of the newest common API version; pings the server if unknown."""
+    def _version(self, reads: Sequence[Request] = ()) -> str:
+        """Return the path prefix of the newest common API version; pings the server if unknown.
+
+        The `reads` go with the ping, in the newest version. stackd serves that on any engine.
+        """
         if not self._prefix:
-            self._exchange("GET", "/_ping", None, None)
-            prefix = _common_version(self._offered_version)
+            with self._keeping_responses():
+                self._early.drop_all()  # they may be of another server
+                self._keep([_PING, *reads], _NEWEST_PREFIX)
+                self._result(_PING)
+            prefix = self._offered_prefix()
             if prefix and self._may_be_older:
                 self._refuse_older_server(prefix)
             self._prefix = prefix
@@ -383,17 +484,24 @@ class Connection:
             )
         return self._prefix
 
+    def _offered_prefix(self) -> str:
+        return _common_version(self._offered_version)
+
     def _refuse_older_server(self, prefix: str) -> None:
         """Refuse a stackd before the oldest release, which would ignore what it does not know.
 
         Raises:
             ServerTooOld: the server is one.
         """
-        components = self._exchange("GET", f"{prefix}/version", None, None).get("Components") or ()
+
+        def read(path: str) -> Any:
+            return self._result(Request("GET", prefix + path, is_versioned=False))
+
+        components = read("/version").get("Components") or ()
         version = next((one["Version"] for one in components if one["Name"] == "stackd"), "")
         if not version:  # a Docker Engine, or the first release, which differs by its routes
             try:
-                self._exchange("GET", f"{prefix}/stackyard/audit?limit=1", None, None)
+                read("/stackyard/audit?limit=1")
             except NotFound:
                 return
             except EngineError:
@@ -407,67 +515,82 @@ class Connection:
         Returns whether it switched, so that the request should be repeated. The server may have
         been upgraded or downgraded while the command runs.
         """
-        current = _common_version(self._offered_version)
+        current = self._offered_prefix()
         if status != HTTPStatus.BAD_REQUEST or not current or current == version:
             return False
         self._prefix = current
         return True
 
-    def _exchange(
-        self, method: str, target: str, body: object, more_headers: Mapping[str, str] | None
-    ) -> Any:
-        headers, payload = self._encoded(method, body, more_headers)
-        reused = self._socket is not None
+    def _exchange(self, requests: Sequence[Request], prefix: str) -> list[Answer]:
+        """Send requests together, and return the responses to the first ones, at least one."""
+        is_reused = self._socket is not None
+        are_reads = all(request.changes_nothing for request in requests)
+        answers: list[Answer] = []
         try:
             with self._lock:
-                response, data = self._send(method, target, payload, headers)
+                answers.extend(self._send(requests, prefix))
         except (HttpError, OSError) as error:
-            # The server may have closed an idle connection; a GET is safe to repeat on a new one.
-            if reused and method == "GET":
-                return self._exchange(method, target, body, more_headers)
-            failure = self._unreachable(error)
-            if reused:
+            is_late = isinstance(error, _Late)
+            if answers and not is_late:  # the others are sent again when they are needed
+                return answers
+            if is_reused and are_reads:  # the server or a router may have ended an idle connection
+                return self._exchange(requests, prefix)
+            failure = self._late(requests[len(answers)]) if is_late else self._unreachable(error)
+            if is_reused:
                 failure.add_note("The request was not repeated, as it may have been carried out.")
             raise failure from None
-        self._offered_version = response.headers.get("api-version")
-        self._date = response.headers.get("date", "")
-        self._date_at_s = time.monotonic()
-        names_release = RELEASE_HEADER.lower() in response.headers
-        self._may_be_older = "swarm" in response.headers and not names_release
-        if response.status >= HTTPStatus.BAD_REQUEST:
-            raise _error(response.status, data)
-        return _decode(response.headers.get("content-type", ""), data)
+        return answers
 
-    def _encoded(
-        self, method: str, body: object, more_headers: Mapping[str, str] | None = None
-    ) -> tuple[dict[str, str], bytes | None]:
-        """Return the headers and the body of a request as they are sent."""
-        headers = {**self.endpoint.headers, **self.default_headers, **(more_headers or {})}
-        if isinstance(body, bytes):
-            headers["Content-Type"] = _BYTES
-            return headers, body
-        if body is not None:
-            headers["Content-Type"] = "application/json"
-            return headers, json.dumps(body).encode()
-        if method == "POST":
-            headers["Content-Length"] = "0"
-        return headers, None
-
-    def _send(
-        self, method: str, target: str, payload: bytes | None, headers: Mapping[str, str]
-    ) -> tuple[Response, bytes]:
+    def _send(self, requests: Sequence[Request], prefix: str) -> Iterator[Answer]:
+        """Yield the responses; after one without a leader, each further one would take as long."""
+        messages = [self._message(request, prefix) for request in requests]
+        if not all(request.changes_nothing for request in requests):
+            self._early.drop_reads()
+        is_reusable = False
+        number = 0
         try:
             if self._socket is None:
                 self._socket = open_socket(self.endpoint)
             self._socket.settimeout(self.timeout_s)
-            response = exchange(self._socket, method, target, headers, payload)
-            data = response.read()
-        except BaseException:
-            self.close()  # the rest of the response must not be read by the next request
-            raise
-        if not response.is_kept_open:
-            self.close()
-        return response, data
+            for response, data in exchange_all(self._socket, messages):
+                self._note_headers(requests[number], response.headers)
+                number += 1
+                is_reusable = number == len(requests) and response.is_kept_open
+                yield Answer(response.status, response.headers.get("content-type", ""), data)
+                if response.status == HTTPStatus.SERVICE_UNAVAILABLE:
+                    break
+        except TimeoutError as error:
+            if self._socket is None or not (self._prefix or number):
+                raise
+            raise _Late from error
+        finally:
+            if not is_reusable:
+                self.close()  # the rest of the responses must not be read by the next request
+
+    def _message(self, request: Request, prefix: str) -> Message:
+        target = prefix + request.target if request.is_versioned else request.target
+        headers = self._all_headers(dict(request.headers))
+        return Message(request.method, target, headers, request.payload)
+
+    def _all_headers(self, own_headers: Mapping[str, str]) -> dict[str, str]:
+        return {**self.endpoint.headers, **self.default_headers, **own_headers}
+
+    def _note_headers(self, request: Request, headers: Mapping[str, str]) -> None:
+        self._offered_version = headers.get("api-version")
+        self._date = headers.get("date", "")
+        self._date_at_s = time.monotonic()
+        if request == _PING:
+            self._may_be_older = "swarm" in headers and RELEASE_HEADER.lower() not in headers
+
+    def _late(self, request: Request) -> LateResponse:
+        """Return the error for slow work, and forget the negotiated API version."""
+        self._prefix = ""  # another server may answer next
+        path = request.target.partition("?")[0]
+        return LateResponse(
+            f"{self.endpoint.url} has not finished {request.method} {path} within"
+            f" {self.timeout_s:g} s, and may still be working on it: try again, or look for an"
+            " overloaded node with `stack top`"
+        )
 
     def _unreachable(self, error: Exception) -> EngineUnreachable:
         """Return the error for a failed connection, and forget the negotiated API version."""
@@ -485,6 +608,22 @@ class Connection:
         else:
             hint = "is stackd running? Set another address with -H or DOCKER_HOST"
         return EngineUnreachable(f"cannot connect to {endpoint.url}: {reason} ({hint})")
+
+
+def _encoded(
+    method: str, body: object, more_headers: Mapping[str, str] | None = None
+) -> tuple[dict[str, str], bytes | None]:
+    """Return the headers that belong to one request, and its body as it is sent."""
+    headers = dict(more_headers or {})
+    if isinstance(body, bytes):
+        headers["Content-Type"] = _BYTES
+        return headers, body
+    if body is not None:
+        headers["Content-Type"] = "application/json"
+        return headers, json.dumps(body).encode()
+    if method == "POST":
+        headers["Content-Length"] = "0"
+    return headers, None
 
 
 def _unix_time(date: str) -> float:

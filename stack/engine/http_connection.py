@@ -7,7 +7,7 @@ the pipes of ssh. `stack.engine.http_server` has the other side.
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from socket import socket
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import h11
 
@@ -20,6 +20,9 @@ if TYPE_CHECKING:
 
 MAX_HEAD_BYTES: Final = 64 * 1024
 _CHUNK_BYTES: Final = 64 * 1024
+_MAX_UNANSWERED_BYTES: Final = 64 * 1024
+"""Sockets hold so many bytes of requests, also while the server waits to send a large response."""
+
 _SHOWN_LENGTH: Final = 120
 """An error message quotes so much of an invalid message, which is enough to recognize it."""
 
@@ -48,17 +51,12 @@ def exchange(
         UsageError: HTTP cannot carry the target or a header.
     """
     protocol = h11.Connection(h11.CLIENT, MAX_HEAD_BYTES)
-    if body is not None:
-        headers = {**headers, "Content-Length": str(len(body))}
-    if chunks is not None:
-        headers = {**headers, "Transfer-Encoding": "chunked"}
     try:
-        head = protocol.send(_request(method, target, headers))
         if chunks is None:
-            content = protocol.send(h11.Data(body or b""))
-            opened.sendall(head + content + protocol.send(h11.EndOfMessage()))
+            opened.sendall(_encoded(protocol, Message(method, target, headers, body)))
         else:
-            opened.sendall(head)
+            head = _request(method, target, {**headers, "Transfer-Encoding": "chunked"})
+            opened.sendall(protocol.send(head))
             with suppress(BrokenPipeError, ConnectionResetError):  # the response says why
                 send_body(protocol, opened, chunks)
         return Response(protocol, opened)
@@ -67,13 +65,58 @@ def exchange(
         raise
 
 
+class Message(NamedTuple):
+    """A request as it is sent."""
+
+    method: str
+    target: str
+    headers: Mapping[str, str]
+    body: bytes | None
+
+
+def exchange_all(opened: Stream, messages: Iterable[Message]) -> Iterator[tuple[Response, bytes]]:
+    """Send requests without waiting for each response, and yield the responses with their bodies.
+
+    This is the pipelining of RFC 9112, section 9.3.2: the server handles the requests in order.
+    Further requests need a new connection, unless the last response is read and `is_kept_open`.
+    The errors are those of `exchange`.
+    """
+    for protocols, data in _batches(messages):
+        opened.sendall(data)
+        surplus = b""
+        for protocol in protocols:
+            response = Response(protocol, opened, surplus)
+            body = b"".join(receive_body(protocol, opened))
+            surplus = response.early_data()
+            yield response, body
+            if not is_complete(protocol):
+                return
+
+
+def _batches(messages: Iterable[Message]) -> Iterator[tuple[list[h11.Connection], bytes]]:
+    """Encode requests, and group them so that sending a group cannot wait for its responses."""
+    protocols: list[h11.Connection] = []
+    batch = b""
+    for message in messages:
+        protocol = h11.Connection(h11.CLIENT, MAX_HEAD_BYTES)
+        data = _encoded(protocol, message)
+        if protocols and len(batch) + len(data) > _MAX_UNANSWERED_BYTES:
+            yield protocols, batch
+            protocols = []
+            batch = b""
+        protocols.append(protocol)
+        batch += data
+    yield protocols, batch
+
+
 class Response:
     """The status, the headers with lower-case names, and a body that is read as it arrives."""
 
-    def __init__(self, protocol: h11.Connection, opened: Stream) -> None:
+    def __init__(self, protocol: h11.Connection, opened: Stream, arrived: bytes = b"") -> None:
+        """Wait for the head, of which a part may have `arrived` with the previous response."""
         self._protocol = protocol
         self._socket = opened
-        self._receive_beginning()
+        self._receive_beginning(arrived)
         head = next_event(protocol, opened)
         while protocol.their_state is h11.SEND_RESPONSE:  # that was an interim response
             head = next_event(protocol, opened)
@@ -88,7 +131,7 @@ class Response:
         return is_complete(self._protocol) and not surplus and not is_closed
 
     def early_data(self) -> bytes:
-        """Return what has arrived after the head, which belongs to the protocol of an upgrade."""
+        """Return what has arrived beyond this response: the next one, or an upgrade's protocol."""
         data, _is_closed = self._protocol.trailing_data
         return data
 
@@ -107,9 +150,9 @@ class Response:
         if not self.is_kept_open:
             self._socket.close()
 
-    def _receive_beginning(self) -> None:
+    def _receive_beginning(self, arrived: bytes) -> None:
         """Refuse the greeting of another protocol, after which h11 would wait for an empty line."""
-        data = self._socket.recv(_CHUNK_BYTES)
+        data = arrived or self._socket.recv(_CHUNK_BYTES)
         if not data:
             raise HttpError("the server closed the connection without a response")
         if not b"HTTP/".startswith(data[: len("HTTP/")]):
@@ -163,6 +206,15 @@ def decoded_headers(headers: Iterable[tuple[bytes, bytes]]) -> dict[str, str]:
 def encoded_headers(headers: Mapping[str, str]) -> list[tuple[bytes, bytes]]:
     """Return headers as h11 takes them."""
     return [(name.encode(), value.encode("latin-1")) for name, value in headers.items()]
+
+
+def _encoded(protocol: h11.Connection, message: Message) -> bytes:
+    headers = message.headers
+    if message.body is not None:
+        headers = {**headers, "Content-Length": str(len(message.body))}
+    head = protocol.send(_request(message.method, message.target, headers))
+    content = protocol.send(h11.Data(message.body or b""))
+    return head + content + protocol.send(h11.EndOfMessage())
 
 
 def _request(method: str, target: str, headers: Mapping[str, str]) -> h11.Request:

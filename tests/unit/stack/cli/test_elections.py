@@ -5,9 +5,8 @@ The command talks to a real API server, whose cluster is in memory. Its requests
 
 import itertools
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -15,6 +14,7 @@ from cluster.api.error_response import error_response
 from cluster.errors import CutOff, NoLeader, NotLeader, Unavailable
 from stack.engine import connection
 from stack.engine.connection import Connection
+from stack.engine.early_responses import Answer, Request
 from tests.unit.stack.cli.released_shop import DEPLOY, Shop, shop
 
 __all__ = ["shop"]
@@ -26,18 +26,18 @@ Fault = Callable[[Callable[[], object]], object]
 """Stands in for one exchange with the server, which it is given."""
 
 
-def respond_with(error: Unavailable) -> None:
+def respond_with(error: Unavailable) -> Answer:
     response = error_response(error)
-    raise connection._error(response.status, response.body)
+    return Answer(response.status, "application/json", response.body)
 
 
-def lose_request(_send: Callable[[], object]) -> None:
-    respond_with(NotLeader("the leader changed"))
+def lose_request(_send: Callable[[], object]) -> Answer:
+    return respond_with(NotLeader("the leader changed"))
 
 
-def lose_response(send: Callable[[], object]) -> None:
+def lose_response(send: Callable[[], object]) -> Answer:
     send()
-    respond_with(CutOff("the leader disconnected"))
+    return respond_with(CutOff("the leader disconnected"))
 
 
 def lose_connection(send: Callable[[], object]) -> None:
@@ -49,8 +49,8 @@ def refuse_connection(_send: Callable[[], object]) -> None:
     raise ConnectionRefusedError
 
 
-def have_no_leader(_send: Callable[[], object]) -> None:
-    respond_with(NoLeader("there is no leader"))
+def have_no_leader(_send: Callable[[], object]) -> Answer:
+    return respond_with(NoLeader("there is no leader"))
 
 
 class Wire:
@@ -80,13 +80,17 @@ def wire(monkeypatch: pytest.MonkeyPatch) -> Wire:
     wire = Wire()
     real_send = Connection._send
 
-    def send(self: Connection, method: str, target: str, *more: Any) -> Any:
-        request = f"{method} {target}"
-        fault = wire.fault_of(len(wire.requests), request)
-        wire.requests.append(request)
-        if fault is None:
-            return real_send(self, method, target, *more)
-        return fault(lambda: real_send(self, method, target, *more))
+    def send(self: Connection, requests: list[Request], prefix: str) -> Iterator[Answer]:
+        for request in requests:
+
+            def send_one(request: Request = request) -> Answer:
+                (answer,) = real_send(self, [request], prefix)
+                return answer
+
+            line = f"{request.method} {request.target}"
+            fault = wire.fault_of(len(wire.requests), line)
+            wire.requests.append(line)
+            yield send_one() if fault is None else fault(send_one)
 
     monkeypatch.setattr(Connection, "_send", send)
     monkeypatch.setattr(connection, "_REPEAT_AFTER_S", 0.01)

@@ -108,7 +108,7 @@ def test_the_lower_api_version_of_both_is_used(tmp_path: Path) -> None:
     with serving(Recording(), tmp_path) as host, Connection.at(host) as connection:
         connection.request("GET", "/services", {"status": "true"})
         connection.request("GET", "/nodes")
-    assert paths == ["/_ping", "/v1.41/services", "/v1.41/nodes"]
+    assert paths == ["/_ping", "/v1.50/services", "/v1.41/services", "/v1.41/nodes"]
 
 
 @pytest.mark.parametrize(
@@ -249,9 +249,10 @@ def test_tcp_works_without_a_date_from_the_server() -> None:
 
         def serve() -> None:
             connection, _ = listener.accept()
-            with connection:
-                for body in (b"OK", b'[{"ID": "n"}]', b"OK"):
-                    connection.recv(65536)
+            with connection, connection.makefile("rb") as requests:
+                for body in (b"OK", b'[{"ID": "n"}]'):
+                    while requests.readline().strip():
+                        pass
                     head = f"HTTP/1.1 200 OK\r\nApi-Version: 1.99\r\nContent-Type: application/json\r\nContent-Length: {len(body)}\r\n\r\n"
                     if body == b"OK":
                         head = head.replace("application/json", "text/plain")
@@ -261,8 +262,7 @@ def test_tcp_works_without_a_date_from_the_server() -> None:
         thread.start()
         with EngineClient.at(f"tcp://127.0.0.1:{port}") as client:
             assert client.nodes() == [{"ID": "n"}]
-            for _ in range(2):  # it is asked for its time once
-                assert client.now_s() == pytest.approx(time.time(), abs=5)  # noqa: TID251
+            assert client.now_s() == pytest.approx(time.time(), abs=5)  # noqa: TID251
         thread.join()
 
 
