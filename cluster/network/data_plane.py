@@ -426,7 +426,6 @@ class DataPlane:
             self._ingress = None
         if self._ingress is None:
             self._ingress = Ingress(self._host, self._host_rules, overlay, ingress.network.id)
-            self._ingress.ensure_uplink()
             self._ingress.verify()
         tunnel = plan_tunnel(ingress.network, end.view, end.mtu)
         plan = with_local(plan_ingress(ingress, end.view), local)

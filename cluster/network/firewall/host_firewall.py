@@ -86,9 +86,9 @@ class ForwardChain(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def parse_forward_chain(listing: str) -> ForwardChain:
-    """Parse the output of `iptables -S FORWARD`."""
+    """Parse the output of `iptables -S`, for this chain or for all."""
     of_ports = {f"-A FORWARD -j {chain}" for chain in (PORTS_CHAIN, LOCAL_CHAIN)}
-    lines = [line for line in listing.splitlines() if line not in of_ports]
+    lines = [line for line in _lines_of("FORWARD", listing) if line not in of_ports]
     jumps = {line.removeprefix("-A FORWARD -j ") for line in lines}
     return ForwardChain(
         drops="-P FORWARD DROP" in lines,
@@ -109,7 +109,7 @@ class HostFirewall:
         """Whether `stack-netd` has set the policy of FORWARD, and no engine has rules there yet."""
         self.has_owners_rules = bool(owners_rules(_iptables("-S") or ""))
         """Whether DOCKER-USER has a rule that can close a port for IPv4."""
-        self._relayed: Sequence[str] = ()
+        self._relayed: list[str] = []
         self._has_set_policy = False
         self._are_ports_accepted = False
 
@@ -124,21 +124,24 @@ class HostFirewall:
         chain = forward_chain()
         if chain is not None and not chain.drops:
             self._set_drop_policy()
-            self._accept_ports()
+            self._accept_ports(_iptables("-S"))
         FORWARDING.write_text("1")
         log.info("enabled IP forwarding", forward_drop=self._has_set_policy)
 
     def verify(self) -> None:
         """Restore rules that were flushed or displaced."""
-        if (chain := forward_chain()) is not None:
+        listing = _iptables("-S")
+        if listing is not None:
+            chain = parse_forward_chain(listing)
             if self._has_set_policy and not chain.has_own_chain:
                 self._set_drop_policy()
+                listing = _iptables("-S")
             self._has_set_policy = self._has_set_policy or chain.has_own_chain
             has_met_engine = chain.has_engine_rules or chain.has_fallback
             self.awaits_engine = self._has_set_policy and not has_met_engine
-        self._accept_ports()
+        self._accept_ports(listing)
         self._judge_relayed()
-        _accept_own_connections()
+        _accept_own_connections(listing or "")
 
     def is_outdated(self) -> bool:
         """Return whether another program has changed the rules so that `verify` has work."""
@@ -149,7 +152,7 @@ class HostFirewall:
             return True
         return bool(self._relayed and plan_input(_ip6tables("-S") or "", self._relayed))
 
-    def follow_relay(self, matches: Sequence[str]) -> None:
+    def follow_relay(self, matches: list[str]) -> None:
         """Let the owner's rules judge the IPv6 clients of ports, given as matches of ip6tables."""
         if matches != self._relayed:
             self._relayed = matches
@@ -163,7 +166,7 @@ class HostFirewall:
         an engine that has not made the chain by then never makes it.
         """
         if not self._are_ports_accepted:
-            self._accept_ports()
+            self._accept_ports(_iptables("-S"))
             self._are_ports_accepted = not self.problem
 
     def reset_policy(self) -> None:
@@ -179,9 +182,8 @@ class HostFirewall:
         change_rules(DROP_POLICY)
         self._has_set_policy = self.awaits_engine = True
 
-    def _accept_ports(self) -> None:
+    def _accept_ports(self, listing: str | None) -> None:
         self.problem = ""
-        listing = _iptables("-S")
         if listing is None:
             return
         self.has_owners_rules = bool(owners_rules(listing))
@@ -258,9 +260,15 @@ def saved_rules(family: str) -> str:
         return ""
 
 
-def _accept_own_connections() -> None:
+def _lines_of(chain: str, listing: str) -> list[str]:
+    """Return the policy and the rules of a chain, from a listing that may have other chains."""
+    starts = (f"-P {chain} ", f"-A {chain} ")
+    return [line for line in listing.splitlines() if line.startswith(starts)]
+
+
+def _accept_own_connections(listing: str) -> None:
     """Exempt the uplink from a rule against link-local addresses, if the host has such a rule."""
-    earlier, guard, _ = (chain_rules("filter", "OUTPUT") or "").partition(_LINK_LOCAL_RULE)
+    earlier, guard, _ = "\n".join(_lines_of("OUTPUT", listing)).partition(_LINK_LOCAL_RULE)
     if guard and f"-A OUTPUT {_OUTPUT_RULE}" not in earlier:
         position = earlier.count("\n-A ") + 1  # the owner's earlier rules still apply
         change_rules(f"*filter\n-I OUTPUT {position} {_OUTPUT_RULE}\nCOMMIT\n")

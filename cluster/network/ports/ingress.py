@@ -98,7 +98,7 @@ class Ingress:
         """Whether `apply` has work without a new view: rules to load, or ports to try again."""
         return self._applied is None or self._applied_host is None or bool(self._port_problems)
 
-    def ensure_uplink(self) -> None:
+    def _ensure_uplink(self) -> None:
         """Create the uplink between the host and the namespace, unless it exists."""
         inside = self._overlay.netlink
         name = self._overlay.name
@@ -181,8 +181,8 @@ class Ingress:
             self._delete_early_flows(ports)
 
     def verify(self) -> None:
-        """Restore the uplink, and check the rules: if they are gone, `apply` loads them again."""
-        self.ensure_uplink()
+        """Create or restore the uplink, and check the rules; `apply` loads those that are gone."""
+        self._ensure_uplink()
         self._rules.drop_cache()
         if not self._rules.has_table("ip", TABLE):
             self._applied = None

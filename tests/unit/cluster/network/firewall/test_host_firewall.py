@@ -1,8 +1,10 @@
 """The state of the iptables chain FORWARD."""
 
+import subprocess
+
 import pytest
 
-from cluster.network.firewall.host_firewall import ForwardChain, parse_forward_chain
+from cluster.network.firewall.host_firewall import ForwardChain, HostFirewall, parse_forward_chain
 
 ENGINE_20 = """\
 -P FORWARD DROP
@@ -38,3 +40,24 @@ LEFT_BY_AN_ENGINE = """\
 )
 def test_the_state_of_the_chain_is_parsed(listing: str, wanted: ForwardChain) -> None:
     assert parse_forward_chain(listing) == wanted
+
+
+def test_other_chains_in_a_listing_do_not_hide_a_flush() -> None:
+    listing = "-P INPUT ACCEPT\n-P FORWARD DROP\n-N DOCKER-USER\n-A INPUT -j DOCKER-FORWARD\n"
+    assert parse_forward_chain(listing) == ForwardChain(drops=True, is_flushed=True)
+
+
+def test_a_check_of_the_rules_lists_each_family_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    programs = []
+
+    def run(command: list[str], **_: object) -> subprocess.CompletedProcess[str]:
+        programs.append(command[0])
+        return subprocess.CompletedProcess(command, 0, "-P FORWARD ACCEPT\n")
+
+    monkeypatch.setattr("shutil.which", lambda program: program)
+    monkeypatch.setattr("subprocess.run", run)
+    firewall = HostFirewall()
+    programs.clear()
+    firewall.verify()
+    firewall.follow_relay([])
+    assert programs == ["iptables", "ip6tables"]
