@@ -39,6 +39,7 @@ from cluster.model.messages.logs import ALL_LINES, LogLine, LogOptions
 from cluster.model.spec_struct import Json
 from cluster.model.units import SECOND_NS
 from cluster.runtime.log import log
+from cluster.runtime.shared_calls import SharedCalls
 from stack.engine_api.log_frames import STDOUT, split_frames
 
 _OK: Final = 200
@@ -79,6 +80,8 @@ class Engine:
         self._pulls = asyncio.Semaphore(PULLS)
         self._last_info: tuple[RunningEngine, Json] | None = None
         self._reading_config = asyncio.Lock()
+        self._image_configs: SharedCalls[Json] = SharedCalls()
+        self._ended_pulls = 0
         # Features add what must be done before any container is removed; each gets its ID or name.
         self.before_removal: list[Callable[[str], Awaitable[None]]] = []
 
@@ -400,11 +403,18 @@ class Engine:
         return list((await self.image_config(image)).get("Volumes") or ())
 
     async def image_config(self, image: str) -> Json:
-        """Return the settings that an image gives its containers.
+        """Return the settings that an image gives its containers; callers must not change them.
+
+        Tasks that ask at the same time share one inspection, as it is slow with containerd's store.
+        None shares one that began before a pull ended, since the name may have another image now.
 
         Raises:
             NotFound: the engine does not have the image.
         """
+        key = (image, self._ended_pulls)
+        return await self._image_configs.call(key, lambda: self._read_image_config(image))
+
+    async def _read_image_config(self, image: str) -> Json:
         inspected = await self._sdk.call(lambda sdk: sdk.inspect_image(image))  # type: ignore[no-untyped-call]
         if inspected.get("Os") == "":
             return await self._config_of_container(image)
@@ -502,6 +512,7 @@ class Engine:
                 async for line in lines_of(chunks):
                     if failure := _pull_failure(_decoded(line)):
                         raise EngineFailure(failure)
+        self._ended_pulls += 1
 
     # ---- streams
 

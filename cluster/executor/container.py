@@ -47,7 +47,7 @@ from cluster.executor.hooks import (
     last_lines,
     shown_lines,
 )
-from cluster.executor.host_names.replica_names import keep_host_name
+from cluster.executor.host_names.replica_names import keep_host_name, keeps_host_name
 from cluster.executor.images.task_images import has_same_registry
 from cluster.executor.initialisation import has_empty_storage, runs_init_scripts
 from cluster.executor.log_files import limit_log
@@ -75,6 +75,7 @@ from cluster.model.ids import SecretId
 from cluster.model.networks.network_view import SHORT_ID
 from cluster.model.networks.port_guard import ContainerGuards
 from cluster.model.nodes.node import NodeDescription
+from cluster.model.spec_struct import Json
 from cluster.model.stack import stack_of
 from cluster.model.tasks.hooks import HookResult, step_task
 from cluster.model.tasks.observed_container import ObservedContainer, PortState
@@ -196,7 +197,9 @@ class ContainerController:
         with log.warning_on(ClusterError, event="cannot record a host name", task=self.task.id):
             async with unavailable_after(MOUNTS_TIMEOUT_S, "its storage does not respond"):
                 node = await self._node.describe()
-                await keep_host_name(self._engine, self.task, node, self._id())
+                if keeps_host_name(self.task):
+                    inspected = await self._engine.inspect(self._id())
+                    await keep_host_name(self._engine, self.task, node, inspected)
 
     async def prepare(self) -> None:
         if not self._exists():
@@ -377,27 +380,29 @@ class ContainerController:
         if guards:
             order = ContainerGuards(container_id=container_id, guards=guards)
             await self._node.networks.guard_ports(order)
-        async with self._node.slots.starting(self.task, container_id):
-            await self._fill_and_start(container_id, node)
+        # One inspection serves all steps: they read what is fixed when a container is created.
+        inspected = await self._engine.inspect(container_id)
+        async with self._node.slots.starting(self.task, inspected):
+            await self._fill_and_start(inspected, node)
         await self._monitor.refresh(self.task.id, container_id)
 
-    async def _fill_and_start(self, container_id: str, node: NodeDescription) -> None:
+    async def _fill_and_start(self, inspected: Json, node: NodeDescription) -> None:
         """Deliver the project's files to the volumes, and start the container.
 
         It first decides on early health checks. They are off if the storage is still empty, because
         a database that is initialising may pass them too soon.
         """
+        container_id = inspected["Id"]
         self._checks_early = (self.task.service_labels or {}).get(EARLY_CHECKS_LABEL) != "false"
         if self._checks_early and self.task.spec.container.mounts:
-            inspected = await self._engine.inspect(container_id)
             self._checks_early = not await asyncio.to_thread(has_empty_storage, inspected)
         await self.rescue_databases()
         self.unapplied = await self._node.fills.make_ready(
             self.task, TemplateContext(self.task, node), container_id, self._node.source
         )
         await self._node.databases.link(self.task, container_id)
-        await keep_host_name(self._engine, self.task, node, container_id)
-        await self._first_start.before_start(container_id, node.hostname)
+        await keep_host_name(self._engine, self.task, node, inspected)
+        await self._first_start.before_start(inspected, node.hostname)
         await self._node.hooks.value.arm(self.task, container_id)
         try:
             await self._engine.start(container_id)

@@ -25,7 +25,6 @@ from cluster.errors import (
 )
 from cluster.executor.payloads.create_payload import CLUSTER_LABEL
 from cluster.executor.payloads.network_payload import network_request
-from cluster.executor.shared_calls import SharedCalls
 from cluster.model.ids import ClusterId, NetworkId, TaskId
 from cluster.model.networks.network_view import (
     ADDRESS_OPTION,
@@ -39,6 +38,7 @@ from cluster.model.networks.network_view import (
 from cluster.model.networks.port_guard import ContainerGuards
 from cluster.model.tasks.task import Task
 from cluster.runtime.log import log
+from cluster.runtime.shared_calls import SharedCalls
 from stack.engine_api.well_known import TASK_ID_LABEL
 
 _COMPOSE_KEY_LABEL: Final = "com.docker.compose.network"

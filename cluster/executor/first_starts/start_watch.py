@@ -61,11 +61,10 @@ class FirstStartWatch:
         self.warnings: dict[DataPlace, Interruption] = {}
         self.runs_init_scripts = False  # and has no health check that would show it
 
-    async def before_start(self, container_id: str, node_name: str) -> None:
+    async def before_start(self, inspected: Json, node_name: str) -> None:
         """Read the marks, and mark the empty directories of a container with a health check."""
         if not self._is_replica():
             return
-        inspected = await self._engine.inspect(container_id)
         places = await data_places(self._engine, inspected)
         self._empty = await asyncio.to_thread(self._unmark_empty, places)
         await asyncio.to_thread(self._read_marks, places, node_name)

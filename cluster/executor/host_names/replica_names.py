@@ -32,7 +32,7 @@ from stack.engine_api.host_names import is_generated
 
 async def with_host_name(engine: Engine, task: Task, node: NodeDescription, payload: Json) -> Json:
     """Return a create request with the lasting host name, if the task is a replica with data."""
-    mounts = _mounts(task, node, payload["HostConfig"]) if _may_keep_name(task) else []
+    mounts = _mounts(task, node, payload["HostConfig"]) if keeps_host_name(task) else []
     if not mounts:
         return payload
     directories = await _directories(engine, mounts)
@@ -41,19 +41,19 @@ async def with_host_name(engine: Engine, task: Task, node: NodeDescription, payl
 
 
 async def keep_host_name(
-    engine: Engine, task: Task, node: NodeDescription, container_id: str
+    engine: Engine, task: Task, node: NodeDescription, container: Json
 ) -> None:
-    """Record the host name of a task's container with its data."""
-    if not _may_keep_name(task):
+    """Record the host name of a task's inspected container with its data."""
+    if not keeps_host_name(task):
         return
-    container = await engine.inspect(container_id)
     name = container["Config"]["Hostname"]
     directories = await _directories(engine, _mounts(task, node, container["HostConfig"]))
     if directories and is_generated(name):
         await asyncio.to_thread(record_name, Replica(task, node.hostname), directories, name)
 
 
-def _may_keep_name(task: Task) -> bool:
+def keeps_host_name(task: Task) -> bool:
+    """Whether the host name of a task is recorded, if its container has data."""
     return is_deployed(task.service_labels) and may_keep_host_name(task)
 
 

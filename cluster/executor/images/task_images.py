@@ -28,7 +28,6 @@ import msgspec
 from cluster.engine.engine import Engine
 from cluster.errors import ClusterError, NotFound, Unavailable
 from cluster.executor.images.image_pulls import ImagePulls, NoRoom
-from cluster.executor.shared_calls import SharedCalls
 from cluster.model.ids import ServiceId
 from cluster.model.images.image_origin import ImageOrigin, registry_host, repository, tagged_name
 from cluster.model.images.registry_login import RegistryAuth
@@ -37,6 +36,7 @@ from cluster.model.tasks.hooks import is_step
 from cluster.model.tasks.task import Task
 from cluster.runtime.extension_point import ExtensionPoint
 from cluster.runtime.log import log
+from cluster.runtime.shared_calls import SharedCalls
 from cluster.system.durable_files import replace_file
 from stack.engine_api.databases import is_database
 from stack.engine_api.docker_phrases import NO_SUCH_IMAGE

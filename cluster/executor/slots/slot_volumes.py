@@ -103,17 +103,14 @@ class SlotVolumes:
         return found
 
     @contextlib.asynccontextmanager
-    async def starting(self, task: Task, container_id: str) -> AsyncIterator[None]:
-        """Make the slot's volumes ready, and keep them so while the created container is started.
+    async def starting(self, task: Task, container: Json) -> AsyncIterator[None]:
+        """Make the slot's volumes ready, and keep them so while the inspected container is started.
 
         Raises:
             Unavailable: another task still writes to one of them.
             ClusterError: one cannot be made ready; the message says why.
         """
-        container: Json = {"Mounts": ()}
-        if keeps_anonymous(task.service_labels):
-            container = await self._engine.inspect(container_id)
-        names = slot_volumes_of(task, container)
+        names = slot_volumes_of(task, container) if keeps_anonymous(task.service_labels) else {}
         if not names or container["State"]["Running"]:
             yield
             return

@@ -43,8 +43,10 @@ class Refusal(BaseHTTPRequestHandler):
         elif spoken and not server.oldest <= spoken[1] <= server.newest:
             status, body = 400, {"message": f"client version {spoken[1]} is not served"}
         else:
+            server.paths.append(self.path)
             server.asked.set()
-            server.held.wait(10)
+            if "/images/create" not in self.path:
+                server.held.wait(10)
         data = json.dumps(body).encode()
         self.send_response(status)
         self.send_header("Api-Version", server.newest)
@@ -69,8 +71,9 @@ class RefusingEngine(socketserver.ThreadingUnixStreamServer):
 
     def __init__(self, *settings: Any) -> None:
         super().__init__(*settings)
+        self.paths: list[str] = []
         self.asked = threading.Event()
-        self.held = threading.Event()  # answers wait until it is set
+        self.held = threading.Event()  # answers wait until it is set, except to pulls
         self.held.set()
         self.connections: list[socket.socket] = []
 
@@ -235,3 +238,19 @@ async def test_a_failed_pull_has_the_engines_reason(
     async with Engine(Path(str(server.server_address))) as engine:
         with pytest.raises(EngineFailure, match=r"^no such host$"):
             await engine.pull("app:1")
+
+
+async def test_tasks_share_the_inspection_of_an_image_unless_a_pull_has_ended_since(
+    server: RefusingEngine,
+) -> None:
+    server.status, server.answer = 200, {"Config": {"Volumes": {"/data": {}}}}
+    server.held.clear()
+    async with Engine(Path(str(server.server_address))) as engine:
+        asking = [asyncio.create_task(engine.image_volumes("app:1")) for _ in range(3)]
+        await asyncio.to_thread(server.asked.wait)
+        await engine.pull("app:1")
+        asking += [asyncio.create_task(engine.image_volumes("app:1")) for _ in range(3)]
+        await asyncio.sleep(0)
+        server.held.set()
+        assert await asyncio.gather(*asking) == [["/data"]] * 6
+    assert sum(path.endswith("/json") for path in server.paths) == 2

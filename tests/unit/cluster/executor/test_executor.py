@@ -19,6 +19,7 @@ from cluster.model.services.container import ContainerSpec
 from cluster.model.services.service import TaskExtensions
 from cluster.model.tasks.task import Task
 from cluster.rpc.messages import AssignmentsMessage
+from stack.engine_api.anonymous_volumes import KEEPS_LABEL
 from stack.engine_api.extensions import PreStartStep
 from tests.unit.cluster.executor.tasks import a_task
 from tools.support.fake_networks import no_networks
@@ -94,6 +95,23 @@ class SlowEngine(NamedEngine):
         raise NotFound(f"{container_id} has just ended")
 
 
+class CountingEngine(NamedEngine):
+    """An engine that notes its inspections and starts."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.calls: list[str] = []
+
+    async def start(self, container_id: str) -> None:
+        del container_id
+        self.calls.append("start")
+
+    async def inspect(self, container_id: str) -> dict[str, Any]:
+        self.calls.append("inspect")
+        settings = {"Config": {"Hostname": "a"}, "HostConfig": {}, "Mounts": []}
+        return {"Id": container_id, "State": {"Status": "running"}, **settings}
+
+
 class EmptyEngine(NamedEngine):
     """An engine without images, which notes the login of each pull."""
 
@@ -152,6 +170,16 @@ async def test_a_step_that_is_cancelled_during_its_start_is_stopped(tmp_path: Pa
         running.cancel()
     await controller.stop_steps()
     assert engine.state == "exited"
+
+
+async def test_a_container_is_inspected_once_before_its_start(tmp_path: Path) -> None:
+    engine: Any = CountingEngine()
+    made = EngineNetworks(engine, CLUSTER)
+    executor = DockerExecutor(engine, CLUSTER, NoLogins(), tmp_path, tmp_path, no_networks(), made)
+    controller = executor.controller(a_task(service_labels={KEEPS_LABEL: "true"}), lambda: None)
+    await controller.prepare()
+    await controller.start()
+    assert engine.calls == ["inspect", "start", "inspect"]
 
 
 async def test_a_followed_log_ends_with_a_task_whose_steps_never_ran(tmp_path: Path) -> None:

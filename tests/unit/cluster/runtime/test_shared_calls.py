@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from cluster.errors import NotFound
-from cluster.executor.shared_calls import SharedCalls
+from cluster.runtime.shared_calls import SharedCalls
 
 
 async def test_only_callers_of_the_same_time_and_key_share_a_result() -> None:

@@ -1,6 +1,6 @@
 """Lets tasks that need the same thing of the engine at the same time share one call.
 
-`task_images` and `engine_networks` use it: the tasks of a deployment arrive together.
+`cluster.executor` and `cluster.engine` use it: the tasks of a deployment arrive together.
 """
 
 import asyncio
