@@ -245,12 +245,12 @@ async def test_tasks_share_the_inspection_of_an_image_unless_a_pull_has_ended_si
 ) -> None:
     server.status, server.answer = 200, {"Config": {"Volumes": {"/data": {}}}}
     server.held.clear()
-    async with Engine(Path(str(server.server_address))) as engine:
-        asking = [asyncio.create_task(engine.image_volumes("app:1")) for _ in range(3)]
+    async with Engine(Path(str(server.server_address))) as engine, asyncio.TaskGroup() as group:
+        asking = [group.create_task(engine.image_volumes("app:1")) for _ in range(3)]
         await asyncio.to_thread(server.asked.wait)
         await engine.pull("app:1")
-        asking += [asyncio.create_task(engine.image_volumes("app:1")) for _ in range(3)]
+        asking += [group.create_task(engine.image_volumes("app:1")) for _ in range(3)]
         await asyncio.sleep(0)
         server.held.set()
-        assert await asyncio.gather(*asking) == [["/data"]] * 6
+    assert [one.result() for one in asking] == [["/data"]] * 6
     assert sum(path.endswith("/json") for path in server.paths) == 2
