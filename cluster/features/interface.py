@@ -126,6 +126,7 @@ class ManagerContext(_Context):
     volume_reports: ReportedVolumes
     new_id: NewId
     other_managers: Callable[[], list[str]]  # host:port
+    leading_manager: Callable[[], str]  # in the same form; "" if none is known
     engine_socket: Path
     duties: list[Loop] = field(default_factory=list)  # run while this manager leads
     findings: list[Findings] = field(default_factory=list)  # that need more than the state

@@ -347,7 +347,7 @@ class MemoryNode:
         store = self.store()
         if self._images is None:
             images = ImageStore(self.images_dir, self.images_clock)
-            self._images = ImageReplication(images, store, tuple, no_other_manager)
+            self._images = ImageReplication(images, store, tuple, no_other_manager, str)
         return self._images
 
     async def node_images(

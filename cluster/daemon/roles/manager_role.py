@@ -197,6 +197,7 @@ class ManagerRole:
             volume_reports=reports,
             new_id=new_id,
             other_managers=self._other_managers,
+            leading_manager=lambda: self.address_of(self.store.leader),
             engine_socket=context.config.engine_socket,
         )
         for feature in features:

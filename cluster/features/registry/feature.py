@@ -20,7 +20,9 @@ from cluster.rpc import methods
 
 def _on_manager(manager: ManagerContext) -> None:
     files = manager.add(ImageStore(manager.directories.images, manager.clock))
-    images = ImageReplication(files, manager.store, manager.other_managers, manager.connect)
+    images = ImageReplication(
+        files, manager.store, manager.other_managers, manager.connect, manager.leading_manager
+    )
 
     async def add_metrics(page: MetricsPage) -> None:
         page.add(of_managers.PUSHED_IMAGES, sum(not one.is_packs for one in images.images))

@@ -235,7 +235,7 @@ async def push(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
         stacks = (built_for,)
     lending = _lending(await _known_images(api), wanted.digest) if token else ()
     pushing = images.push(
-        name, wanted.digest, who, stacks, built_for, lending=lending, inputs=inputs
+        name, wanted.digest, who, stacks, built_for, group=api.group, lending=lending, inputs=inputs
     )
     result = await api.run_to_completion(pushing)
     pushed = result.image

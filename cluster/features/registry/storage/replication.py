@@ -1,11 +1,20 @@
 """Copies pushed images to all managers, and removes those that no service uses any more.
 
 So an image survives what the cluster's state survives: the loss of any minority of the managers.
-Managers exchange their records, and each fetches the blobs that it lacks.
+Managers exchange their records, and each fetches the blobs that it lacks. A push waits for a
+majority and for the leader, and its exchanges with the other managers go on after it.
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Sequence
+from collections.abc import (
+    AsyncGenerator,
+    Callable,
+    Collection,
+    Iterable,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from contextlib import aclosing
 from typing import Final
 
@@ -57,11 +66,17 @@ CALL_TIMEOUT_S: Final = 25.0
 FETCH_WAIT_S: Final = 20.0
 """How long another manager fetches what it lacks before it responds; then it is asked again."""
 
+_ELECTION_POLL_S: Final = 0.1
+"""A push that waits for a leader which has died notices its successor within this time."""
+
+_Exchange = asyncio.Task[ImagesResponse | None]
+
 
 class ImageReplication:
     """The images of one manager, whose disk is `files`, and its part in spreading them.
 
     `store` says which images are used, and `others` returns the other managers as host:port.
+    `leader` returns the leading manager in that form, "" if none is known.
     """
 
     def __init__(
@@ -70,12 +85,14 @@ class ImageReplication:
         store: ClusterStore,
         others: Callable[[], Sequence[str]],
         connect: Callable[[str], NodeChannel],
+        leader: Callable[[], str],
     ) -> None:
         self.files = files
         self._store = store
         self._others = others
         self._connect = connect
-        self._source = BlobSource(self._others, self._connect, asks_all=True)
+        self._leader = leader
+        self._late: dict[str, _Exchange] = {}  # by address: the last one that a push has left
         self._fetching = asyncio.Lock()
         self._refused: dict[str, str] = {}  # by digest: why an image does not fit here
         self._has_caught_up = False  # it has once had all images that the other managers named
@@ -102,7 +119,7 @@ class ImageReplication:
         is_alone = self._store.view().cluster is not None and not self._others()
         responses = await self._exchange_with_all()
         await self.files.merge(with_stacks_of_tokens(self._store.view(), self.images))
-        await self._fetch_missing()
+        await self._fetch_missing(responses)
         if not self._has_caught_up:
             is_complete = bool(responses) and not await self.files.incomplete()
             self._has_caught_up = is_alone or is_complete
@@ -158,12 +175,14 @@ class ImageReplication:
         stacks: tuple[str, ...] = (),
         built_for: str = "",
         *,
+        group: TaskGroup,
         lending: Sequence[str] = (),
         inputs: str = "",
     ) -> ImageCopies:
         """Name an image whose blobs are here, and bring it to the other managers.
 
-        A deploy token must have sent each blob, unless one of the `lending` images has it.
+        A deploy token must have sent each blob, unless one of the `lending` images has it. The
+        exchanges with managers that the push does not wait for go on in `group`.
         """
         only = self.node_platforms() if image == stored_name(image, digest) else ()
         if token := token_of_author(author):
@@ -172,7 +191,9 @@ class ImageReplication:
             image, digest, author, stacks, only, built_for=built_for, inputs=inputs
         )
         others = self._others()
-        responses = await self._exchange_with_all()
+        exchanges = {addr: group.create_task(self._exchange_with(addr)) for addr in others}
+        responses = await self._wait_for_majority(digest, exchanges)
+        await self.files.save_if_possible()
         complete = sum(digest not in response.incomplete for response in responses.values())
         state = self._store.view()
         names = {node.manager_addr: node.shown_name for node in state.nodes}
@@ -196,6 +217,27 @@ class ImageReplication:
             pending=len(responses) - complete - len(refusals),
             refusals=refusals,
         )
+
+    async def _wait_for_majority(
+        self, digest: str, exchanges: Mapping[str, _Exchange]
+    ) -> dict[str, ImagesResponse]:
+        """Wait until all exchanges are over, or enough for a push; return their responses."""
+        while running := {addr: one for addr, one in exchanges.items() if not one.done()}:
+            responses = _responses(exchanges).values()
+            copies = 1 + sum(digest not in response.incomplete for response in responses)
+            # The leader must know the image, as it judges the deployment that follows.
+            leader = self._leader()
+            if copies * 2 > 1 + len(exchanges) and leader and leader not in running:
+                break
+            await asyncio.wait(
+                running.values(), timeout=_ELECTION_POLL_S, return_when=asyncio.FIRST_COMPLETED
+            )
+        # Calls to a dead manager must not pile up, and the later call has all records too.
+        for addr, exchange in running.items():
+            if addr in self._late:
+                self._late[addr].cancel()
+            self._late[addr] = exchange
+        return _responses(exchanges)
 
     async def remove_unused(
         self, unused_for_ns: int, spared: Iterable[str] = ()
@@ -236,12 +278,14 @@ class ImageReplication:
                 if offset >= size or not data:
                     return
 
-    async def exchange(self, _: NodeIdentity, request: ImagesRequest) -> ImagesResponse:
+    async def exchange(self, caller: NodeIdentity, request: ImagesRequest) -> ImagesResponse:
         """Merge the records of another manager, and fetch the blobs that are missing here."""
         self.files.merge_unsaved(request.images)
         await self.files.sweep()  # on a full disk, this makes the room for the records
         await self.files.merge(())
-        await wait_at_most(FETCH_WAIT_S, self._fetch_missing())
+        node = self._store.view().node(caller.node_id)
+        alive = [node.manager_status.addr] if node and node.manager_status else []
+        await wait_at_most(FETCH_WAIT_S, self._fetch_missing(alive))
         incomplete = await self.files.incomplete()
         return ImagesResponse(
             images=self.files.images,
@@ -255,33 +299,38 @@ class ImageReplication:
         """Return the responses by address."""
         async with TaskGroup() as group:
             calls = {addr: group.create_task(self._exchange_with(addr)) for addr in self._others()}
-        results = {addr: call.result() for addr, call in calls.items()}
-        responses = {addr: response for addr, response in results.items() if response is not None}
-        self.files.merge_unsaved(
-            image for response in responses.values() for image in response.images
-        )
         await self.files.save_if_possible()
-        return responses
+        return _responses(calls)
 
     async def _exchange_with(self, addr: str) -> ImagesResponse | None:
         request = ImagesRequest(images=self.files.images)
         try:
             async with self._connect(addr) as channel:
-                return await channel.call(
+                response = await channel.call(
                     methods.IMAGES_EXCHANGE, request, timeout_s=CALL_TIMEOUT_S
                 )
         except ClusterError as error:
             log.debug("cannot exchange images", manager=addr, error=str(error))
             return None
+        self.files.merge_unsaved(response.images)
+        return response
 
-    async def _fetch_missing(self) -> None:
-        """Fetch the blobs that this manager lacks, as far as others have them."""
+    async def _fetch_missing(self, alive: Collection[str]) -> None:
+        """Fetch the blobs that this manager lacks, as far as others have them.
+
+        The managers that are known to be `alive` are asked first, as a dead one delays each blob.
+        """
+
+        def in_order() -> list[str]:
+            return sorted(self._others(), key=lambda addr: addr not in alive)
+
+        source = BlobSource(in_order, self._connect, asks_all=True)
         async with self._fetching:
             known = self._refused
             self._refused = {}
             for digest in await self.files.incomplete():
                 try:
-                    await self._fetch_image(digest)
+                    await self._fetch_image(source, digest)
                 except NoSpace as error:
                     self._refused[digest] = str(error)
                     if digest not in known:
@@ -289,7 +338,7 @@ class ImageReplication:
                 except ClusterError as error:
                     log.info("cannot fetch an image, retrying", image=digest, error=str(error))
 
-    async def _fetch_image(self, digest: str) -> None:
+    async def _fetch_image(self, source: BlobSource, digest: str) -> None:
         sizes = (image.size_bytes for image in self.files.images if image.digest == digest)
         size = max(sizes, default=0)
         only = kept_platforms(self.files.images).get(digest, ())
@@ -298,15 +347,15 @@ class ImageReplication:
             for blob in blobs.missing:
                 lacking -= (await self.files.blob(blob)).received_bytes
             for blob in blobs.missing:
-                lacking -= await self._fetch_blob(blob, lacking)
+                lacking -= await self._fetch_blob(source, blob, lacking)
 
-    async def _fetch_blob(self, digest: str, lacking_bytes: int) -> int:
+    async def _fetch_blob(self, source: BlobSource, digest: str, lacking_bytes: int) -> int:
         """Fetch a blob, and return the bytes received.
 
         Before a large blob, it checks that `lacking_bytes`, the rest of the image, fit on the disk.
         """
         first = offset = (await self.files.blob(digest)).received_bytes
-        async with aclosing(self._source.chunks(digest, offset)) as chunks:
+        async with aclosing(source.chunks(digest, offset)) as chunks:
             async for chunk in chunks:
                 if offset == first and chunk.size > MAX_MANIFEST_BYTES:
                     await self.files.check_space(lacking_bytes)
@@ -315,6 +364,12 @@ class ImageReplication:
                 if state.received_bytes != offset:
                     break  # a client sends the same blob; the caller continues from there
         return offset - first
+
+
+def _responses(exchanges: Mapping[str, _Exchange]) -> dict[str, ImagesResponse]:
+    """Return the responses that have arrived, by address."""
+    results = {addr: one.result() for addr, one in exchanges.items() if one.done()}
+    return {addr: response for addr, response in results.items() if response is not None}
 
 
 def used_digests(state: ClusterState) -> frozenset[str]:

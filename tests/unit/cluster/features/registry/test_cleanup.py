@@ -98,7 +98,7 @@ class Manager:
         self.clock = ManualClock()
         self.store = MemoryStore()
         self.files = ImageStore(directory, self.clock)
-        self.images = ImageReplication(self.files, self.store, tuple, None)
+        self.images = ImageReplication(self.files, self.store, tuple, None, str)
         self.ask = partial(answer_node, self.store, self.images)
         step = partial(remove_pushed_images, self.files, self.ask, self.clock)
         self.files.room.provide(NodeCleanup([step], tuple, self.clock).make_room)

@@ -266,7 +266,7 @@ async def test_a_damaged_copy_is_passed_over(site: Site) -> None:
     copy = Path(shutil.copytree(site.directory / "images", site.directory / "second"))
     largest = max(site.blobs(), key=lambda one: one.stat().st_size)
     largest.write_bytes(bytes(largest.stat().st_size))
-    second = ImageReplication(ImageStore(copy, site.clock), MemoryStore(), tuple, NodeChannel)  # type: ignore[arg-type]
+    second = ImageReplication(ImageStore(copy, site.clock), MemoryStore(), tuple, NodeChannel, str)
     site.addresses.append(await site.serve(second))
     assert await site.received(path) == site.local()
 

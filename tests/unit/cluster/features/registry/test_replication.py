@@ -9,6 +9,7 @@ from pathlib import Path
 
 import aiohttp
 import pytest
+from msgspec.structs import replace
 
 from cluster.commands.images.image_scope import stacks_of_image
 from cluster.errors import FailedPrecondition, NotFound, NotLeader, Unavailable
@@ -17,7 +18,7 @@ from cluster.features.registry.node import PullRegistry
 from cluster.features.registry.storage import replication
 from cluster.features.registry.storage.image_store import UNUSED_FOR_NS, ImageStore
 from cluster.features.registry.storage.replication import CHUNK_BYTES, ImageReplication
-from cluster.model.ids import TokenId
+from cluster.model.ids import NodeId, TokenId
 from cluster.model.images.pushed_image import ImageCopies, stored_name
 from cluster.model.meta import Meta
 from cluster.model.placement import Platform
@@ -27,6 +28,8 @@ from cluster.rpc.messages import BlobChunk
 from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
 from cluster.runtime.clock import SystemClock
+from cluster.runtime.task_group import TaskGroup
+from tests.compat.memory_node import node
 from tests.support.manual_clock import ManualClock
 from tests.support.memory_store import MemoryStore
 from tests.unit.cluster.features.registry.images import digest_of, fill, for_platforms, image
@@ -44,12 +47,24 @@ class Manager:
         self.images = ImageStore(directory / name, ManualClock())
         self._addresses = addresses
         self.store = MemoryStore()
-        self.replication = ImageReplication(self.images, self.store, self._others, self.connect)
+        self.leader = ""  # without one, a push waits for all managers
+        self.called: list[str] = []
+        self.replication = ImageReplication(
+            self.images, self.store, self._others, self.connect, lambda: self.leader
+        )
+
+    async def push(self, name: str, digest: str) -> ImageCopies:
+        try:
+            async with TaskGroup() as group:
+                return await self.replication.push(name, digest, "ann", group=group)
+        except ExceptionGroup as failures:
+            raise failures.exceptions[0] from None
 
     def _others(self) -> list[str]:
         return [addr for name, addr in self._addresses.items() if name != self.name]
 
     def connect(self, addr: str) -> NodeChannel:
+        self.called.append(addr)
         return NodeChannel(addr, credentials(self.name, "manager"))
 
 
@@ -81,11 +96,57 @@ async def test_a_pushed_image_is_copied_to_all_managers_that_respond(
     await fill(first.images, blobs.values())
     await second.images.write(digest_of(LAYER), 0, len(LAYER), LAYER[:1000])  # broken off before
     managers[0]._addresses["m4"] = NOBODY
-    copies = await first.replication.push("web", digest, "ann")
+    copies = await first.push("web", digest)
     assert (copies.managers, copies.copies, copies.pending) == (4, 3, 0)
     for manager in (second, third):
         assert manager.replication.images == (copies.image,)
         assert (await manager.images.blobs_of(digest))[1] == ()
+
+
+async def test_a_push_waits_only_for_a_majority_and_the_rest_follows(
+    managers: list[Manager],
+) -> None:
+    first, second, third = managers
+    first.leader = first._addresses["m1"]
+    async with TaskGroup() as group, third.replication._fetching:  # so it cannot respond
+        for name in ("web", "worker"):
+            digest, blobs = image(name.encode())
+            await fill(first.images, blobs.values())
+            copies = await first.replication.push(name, digest, "ann", group=group)
+            assert (copies.managers, copies.copies) == (3, 2)
+        assert await second.images.incomplete() == ()
+        assert not first.replication._late[first._addresses["m3"]].done()
+    assert len(third.replication.images) == 2
+    assert await third.images.incomplete() == ()
+
+
+async def test_a_push_waits_for_the_leader_until_another_one_leads(managers: list[Manager]) -> None:
+    first, second, third = managers
+    first.leader = first._addresses["m3"]
+    digest, blobs = image(b"app")
+    await fill(first.images, blobs.values())
+    async with TaskGroup() as group, third.replication._fetching:
+        pushing = group.create_task(first.replication.push("web", digest, "ann", group=group))
+        while not second.replication.images or await second.images.incomplete():
+            await asyncio.sleep(0.01)
+        await asyncio.wait([pushing], timeout=0.2)
+        assert not pushing.done()
+        first.leader = first._addresses["m2"]
+        assert (await pushing).copies == 2
+
+
+async def test_blobs_are_fetched_from_the_manager_that_has_called(managers: list[Manager]) -> None:
+    _, second, third = managers
+    addresses = third._addresses
+    addresses["m1"] = NOBODY
+    caller = node(NodeId("m3"), "m3", is_manager=True)
+    assert caller.manager_status is not None
+    status = replace(caller.manager_status, addr=addresses["m3"])
+    await second.store.update(lambda tx: tx.create(replace(caller, manager_status=status)))
+    digest, blobs = image(b"app")
+    await fill(third.images, blobs.values())
+    assert (await third.push("web", digest)).copies == 2
+    assert set(second.called) == {addresses["m3"]}
 
 
 async def test_a_new_manager_that_knows_no_other_at_first_fetches_the_images_soon(
@@ -99,7 +160,7 @@ async def test_a_new_manager_that_knows_no_other_at_first_fetches_the_images_soo
     await first.images.add("web", digest, "ann")
     answers = iter([[]] * 4)  # as before the cluster's state has arrived
     late = ImageReplication(
-        new.images, new.store, lambda: next(answers, new._others()), new.connect
+        new.images, new.store, lambda: next(answers, new._others()), new.connect, str
     )
     async with asyncio.timeout(120), asyncio.TaskGroup() as group:
         running = group.create_task(late.run())
@@ -112,7 +173,7 @@ async def test_an_image_is_removed_from_all_managers(managers: list[Manager]) ->
     first, second, _ = managers
     digest, blobs = image(b"app")
     await fill(first.images, blobs.values())
-    await first.replication.push("web", digest, "ann")
+    await first.push("web", digest)
     first.images._clock.advance(1)  # type: ignore[attr-defined]
     removed, _ = await second.replication.remove_unused(-1)
     assert [one.name for one in removed] == ["web:latest"]
@@ -159,7 +220,7 @@ async def test_only_the_leader_removes_unused_images(managers: list[Manager]) ->
     first = managers[0]
     digest, blobs = image(b"app")
     await fill(first.images, blobs.values())
-    await first.replication.push("web", digest, "ann")
+    await first.push("web", digest)
     first.store.is_leader = False
     with pytest.raises(NotLeader):
         await first.replication.remove_unused(-1)
@@ -256,7 +317,7 @@ async def test_an_image_goes_only_to_managers_where_all_of_it_fits(
         monkeypatch.setattr(small.images._files, "limit_bytes", lambda _: 8 << 20)
         digest, blobs = image(*(f"{name}{number}".encode() * (1 << 20) for number in range(2)))
         await fill(first.images, blobs.values())
-        return await first.replication.push(name, digest, "ann")
+        return await first.push(name, digest)
 
     copies = await push("left", third)
     assert (copies.copies, copies.pending, len(copies.refusals)) == (2, 0, 1)
