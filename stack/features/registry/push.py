@@ -10,11 +10,13 @@ sent either: the running image gets its name.
 import json
 import os
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
+from functools import partial
+from io import BytesIO
 from queue import LifoQueue
-from threading import Lock
-from typing import BinaryIO, Final
+from typing import BinaryIO, Final, NamedTuple
 
 from stack.console.output.tables import short_id
 from stack.deploy.building.build import UNKNOWN_DIGEST
@@ -37,41 +39,73 @@ COPY_FOR_S: Final = 600.0
 """How long a push waits until a majority of the managers has copied an image."""
 
 _PUSH_ID_BYTES: Final = 8
+_MAX_UNASKED_BYTES: Final = 256 * 1024
+"""Sending so much takes about as long as asking whether it is needed: 100 ms at 20 Mbit/s."""
+
+
+class ImageName(NamedTuple):
+    """A name to give to an image; the members are the arguments of `name_image`."""
+
+    image: str
+    digest: str
+    shown: str = ""
+    stack: str = ""
+    inputs: str = ""
 
 
 class BlobSender:
-    """Sends blobs to the cluster; may be used from several threads.
+    """Sends the blobs of one push to the cluster; may be used from several threads.
 
-    Short requests share the connection of the command, which is slow to open over SSH.
+    It asks once about each blob, as the server keeps what it has shown to a push that still runs.
     """
 
     def __init__(self, client: EngineClient, notify: Callable[[str], None]) -> None:
         client.is_patient = True  # an upload goes on where a restart has interrupted it
         self._notify = notify
         self._id = os.urandom(_PUSH_ID_BYTES).hex()  # the server tells pushes apart by it
-        self._shared = client
-        self._shared_lock = Lock()
-        self._clients: LifoQueue[EngineClient] = LifoQueue()
-        for _ in range(CONNECTIONS):
-            self._clients.put(client.another())
+        self._client = client
+        self._others = [client.another() for _ in range(CONNECTIONS - 1)]
+        self._idle: LifoQueue[EngineClient] = LifoQueue()
+        for one in (*self._others, client):  # the open connection is lent first
+            self._idle.put(one)
+        self._states: dict[str, Json] = {}  # the server's last word on each blob
         self._refusal: EngineError | None = None  # after one, the server has removed what was sent
-        self.sent_bytes = 0
+        self._sent: Counter[str] = Counter()  # bytes by digest
+
+    @property
+    def sent_bytes(self) -> int:
+        """How much has been sent of all blobs."""
+        return self._sent.total()
+
+    def sent_bytes_of(self, digests: Iterable[str]) -> int:
+        """Return how much has been sent of some blobs."""
+        return sum(self._sent[digest] for digest in digests)
 
     def close(self) -> None:
-        """Close all connections except the command's own, which is shared."""
-        while not self._clients.empty():
-            self._clients.get().close()
+        """Close all connections except the command's own."""
+        for client in self._others:
+            client.close()
+
+    def lacking(self, digests: Collection[str]) -> list[str]:
+        """Return the blobs that the cluster lacks, wholly or in part; it takes one round trip."""
+        ask = partial(self._client.pushed_blob, push=self._id)
+        unknown = [digest for digest in digests if digest not in self._states]
+        with self._client.reading_ahead(*(partial(ask, digest) for digest in unknown)):
+            self._states.update({digest: ask(digest) for digest in unknown})
+        return [digest for digest in digests if not self._states[digest]["Complete"]]
+
+    def has_asked(self, digest: str) -> bool:
+        """Whether `size_of` needs no request for a blob."""
+        return digest in self._states
 
     def size_of(self, digest: str) -> int | None:
         """Return the size of a blob that the cluster has, None if it is missing or partial."""
-        with self._shared_lock:
-            found = self._shared.pushed_blob(digest, push=self._id)
-        return found["Received"] if found["Complete"] else None
+        state = self._state(self._client, digest)
+        return state["Received"] if state["Complete"] else None
 
     def reserve(self, digest: str, size: int) -> None:
         """Let the server refuse a blob that does not fit, before it is downloaded."""
-        with self._shared_lock:
-            self._shared.push_blob(digest, 0, size, b"", self._id)
+        self._client.push_blob(digest, 0, size, b"", self._id)
 
     def send(self, digest: str, size: int, content: BinaryIO) -> None:
         """Send what the cluster lacks of a blob.
@@ -79,40 +113,86 @@ class BlobSender:
         Raises:
             StackError: the server refuses it, or cannot be reached for a minute.
         """
-        try:
-            self._send(digest, size, content)
-        except EngineError as error:
-            if not isinstance(error, Unavailable):
-                self._refusal = self._refusal or error
-            raise
-
-    def _send(self, digest: str, size: int, content: BinaryIO) -> None:
         with self._client_for(size) as client:
-            state = client.pushed_blob(digest, push=self._id)
+            state = self._state(client, digest)
             if state["Received"] and not state["Complete"]:
                 received = format_size(state["Received"])
                 self._notify(f"{short_digest(digest)}: continuing at {received}")
             while not state["Complete"]:
-                if self._refusal is not None:
-                    raise self._refusal
                 offset = state["Received"]
                 content.seek(offset)
-                chunk = content.read(CHUNK_BYTES)
-                state = client.push_blob(digest, offset, size, chunk, self._id)
-                self.sent_bytes += max(0, state["Received"] - offset)
+                state = self._write(client, digest, offset, size, content.read(CHUNK_BYTES))
+
+    def finish(self, blobs: Mapping[str, bytes], names: Sequence[ImageName]) -> list[Json]:
+        """Send the last blobs, each of at most `CHUNK_BYTES`, and name images, in one round trip.
+
+        Returns what `name_image` does for each name, and raises as `send` does.
+        """
+        unknown = {digest: one for digest, one in blobs.items() if digest not in self._states}
+        if sum(map(len, unknown.values())) > _MAX_UNASKED_BYTES:
+            self.lacking(unknown)
+        writes = []
+        for digest, content in blobs.items():
+            state = self._states.get(digest, {"Received": 0, "Complete": False})
+            if not state["Complete"]:
+                offset = state["Received"]
+                size = len(content)
+                writes.append(
+                    partial(self._write, self._client, digest, offset, size, content[offset:])
+                )
+        namings = [
+            partial(
+                name_image,
+                self._client,
+                name.image,
+                name.digest,
+                self._notify,
+                name.shown,
+                stack=name.stack,
+                inputs=name.inputs,
+            )
+            for name in names
+        ]
+        with self._client.reading_ahead(*writes, *namings):
+            states = [write() for write in writes]
+            if all(state["Complete"] for state in states):
+                return [naming() for naming in namings]
+        for digest, content in blobs.items():  # an earlier push has left a part of one
+            self.send(digest, len(content), BytesIO(content))
+        return [naming() for naming in namings]
+
+    def _state(self, client: EngineClient, digest: str) -> Json:
+        if digest not in self._states:
+            self._states[digest] = client.pushed_blob(digest, push=self._id)
+        return self._states[digest]
+
+    def _write(
+        self, client: EngineClient, digest: str, offset: int, size: int, chunk: bytes
+    ) -> Json:
+        """Send a chunk of a blob, and return the blob's new state."""
+        if self._refusal is not None:
+            raise self._refusal
+        try:
+            state = client.push_blob(digest, offset, size, chunk, self._id)
+        except EngineError as error:
+            if not isinstance(error, Unavailable):
+                self._refusal = self._refusal or error
+            raise
+        self._states[digest] = state
+        self._sent[digest] += max(0, state["Received"] - offset)
+        return state
 
     @contextmanager
     def _client_for(self, size: int) -> Iterator[EngineClient]:
-        """Lend the shared connection for a small blob, and a separate one for a large blob."""
+        """Lend the command's connection, or for a large blob another one while that is in use."""
         if size <= CHUNK_BYTES:
-            with self._shared_lock:
-                yield self._shared
+            yield self._client
             return
-        client = self._clients.get()
+        client = self._idle.get()
         try:
             yield client
         finally:
-            self._clients.put(client)
+            self._idle.put(client)
 
 
 class _DryRunSender(BlobSender):
@@ -135,8 +215,15 @@ def check_server(client: EngineClient, images: Iterable[str]) -> None:
     Raises:
         StackError: it cannot be reached, is not a manager of such a cluster, or refuses a name.
     """
-    for image in images:
-        client.pushed_blob(UNKNOWN_DIGEST, image)
+    checks = name_checks(client, images)
+    with client.reading_ahead(*checks):
+        for check in checks:
+            check()
+
+
+def name_checks(client: EngineClient, images: Iterable[str]) -> list[Callable[[], object]]:
+    """Return the requests of `check_server`, for a command that reads them ahead with others."""
+    return [partial(client.pushed_blob, UNKNOWN_DIGEST, image) for image in images]
 
 
 def push_images(

@@ -79,9 +79,9 @@ def _copy(source: Repository, sender: BlobSender, digest: str, platforms: Sequen
         for part in _needed_parts(manifest["manifests"] or (), platforms):
             _copy(source, sender, part["digest"], ())
     else:
-        for part in (manifest["config"], *manifest["layers"]):
-            if sender.size_of(part["digest"]) is None:
-                _copy_blob(source, sender, part)
+        parts = {part["digest"]: part for part in (manifest["config"], *manifest["layers"])}
+        for lacking in sender.lacking(parts):
+            _copy_blob(source, sender, parts[lacking])
     sender.send(digest, len(content), BytesIO(content))
 
 

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from contextlib import closing
 from types import SimpleNamespace
 from typing import Any
+from urllib.parse import parse_qsl
 
 import pytest
 
@@ -118,14 +119,14 @@ class Cluster(EngineClient):
     def another(self) -> Cluster:
         return self
 
-    def _attempt(
-        self, method: str, path: str, query: Any = None, body: Any = None, *_: Any, **__: Any
-    ) -> Any:
+    def _attempt(self, request: Any) -> Any:
+        path, _, text = request.target.partition("?")
+        query = dict(parse_qsl(text))
         assert query["push"]
-        if method == "POST":
-            self.offsets.append(query["offset"])
-            if query["offset"] == len(self.content):
-                self.content += body
+        if request.method == "POST":
+            self.offsets.append(int(query["offset"]))
+            if self.offsets[-1] == len(self.content):
+                self.content += request.payload
             if self.breaks:
                 self.breaks = False
                 raise EngineUnreachable("broken")
