@@ -10,6 +10,8 @@ The lease of a stack is its deployment lock, which expires unless its holder ren
 import json
 import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack
+from functools import partial
 from http import HTTPStatus
 from typing import Any, Final
 from urllib.parse import quote
@@ -73,6 +75,13 @@ class EngineClient(Connection):
         """Return the conditions of some services, and the verdict of a wait for them."""
         try:
             return self.request("GET", "/stackyard/wait", query)
+        except NotFound as error:
+            raise NotFound(error.status, CANNOT_JUDGE) from None
+
+    def follow_wait(self, query: Json, tick: Callable[[], None]) -> Iterator[Json]:
+        """Iterate over the changes of what `judge_wait` returns; see `_reports`."""
+        try:
+            yield from self._reports("/stackyard/wait", query, tick)
         except NotFound as error:
             raise NotFound(error.status, CANNOT_JUDGE) from None
 
@@ -286,9 +295,9 @@ class EngineClient(Connection):
         """Return a stack: its revision, services, lease and last rollout."""
         return self._of_stack("GET", stack)
 
-    def stack_rollout(self, stack: str) -> Json:
-        """Return the last rollout of a stack, and the conditions of its services."""
-        return self._of_stack("GET", stack, "/rollout")
+    def follow_rollout(self, stack: str, query: Json, tick: Callable[[], None]) -> Iterator[Json]:
+        """Iterate over the changes of a stack's last rollout and its services; see `_reports`."""
+        return self._reports(f"/stacks/{quote(stack, safe='')}/rollout", query, tick)
 
     def stack_images(self, stack: str, data_from: str = "") -> Json:
         """Return a stack's Databases, DataImages and ProfileImages."""
@@ -603,6 +612,23 @@ class EngineClient(Connection):
         """Unlock the connected manager."""
         self.request("POST", "/swarm/unlock", body={"UnlockKey": key})
 
+    def _reports(self, path: str, query: Json, tick: Callable[[], None]) -> Iterator[Json]:
+        """Iterate over the present report and its changes, for the nanoseconds in ``follow``.
+
+        `tick` is called at least twice a second. The report that ends a wait has no line break, so
+        it comes when the connection is free for the requests that follow from it.
+        """
+        rest = b""
+        with ExitStack() as opened:
+            ask = partial(self.responding, "GET", path, query, timeout_s=self.timeout_s)
+            response = self.repeated(lambda: opened.enter_context(ask()))
+            for chunk in response.chunks():
+                *lines, rest = (rest + chunk).split(b"\n")
+                yield from map(_report, filter(None, lines))
+                tick()
+        if rest:
+            yield _report(rest)
+
     def _list(self, path: str, filters: Filters | None = None, **query: object) -> list[Any]:
         return self.request("GET", path, {"filters": _filters(filters), **query}) or []
 
@@ -617,6 +643,13 @@ def repeated_if_changed[**P, T](update: Callable[P, T]) -> Callable[P, T]:
             return update(*arguments, **options)
 
     return run
+
+
+def _report(line: bytes) -> Json:
+    try:
+        return json.loads(line)
+    except ValueError as error:
+        raise EngineError(HTTPStatus.OK, f"the server sent invalid JSON: {error}") from None
 
 
 def _filters(filters: Filters | None) -> dict[str, dict[str, bool]] | None:

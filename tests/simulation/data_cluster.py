@@ -191,7 +191,7 @@ class DataCluster:
             (project_paths, "time", time),
             (run_command, "time", time),
             (volume_files, "time", time),
-            (Poller.__new__, "__defaults__", (self.loop.time, self._poll)),
+            (Poller.__new__, "__defaults__", (self.loop.time, self._poll, lambda: None)),
             (converge, "__defaults__", (Poller(self.loop.time, self._poll),)),
             (run_command, "_renew", lambda *_: None),
             (directories, "in_thread", asyncio.to_thread),
@@ -514,6 +514,10 @@ class _Client(EngineClient):
 
     def now_s(self) -> float:
         return self._cluster.clock.now() / 1e9
+
+    def _reports(self, path: str, query: Any, tick: object) -> Iterator[Any]:
+        """Take one report at a time, as the simulation has no sockets for a stream."""
+        yield self.request("GET", path, {**query, "follow": 0})
 
     def _send(
         self, method: str, target: str, payload: bytes | None, headers: Mapping[str, str]

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 import pytest
 from msgspec.structs import replace
 
-from cluster.api.routes.conditions import judge_wait
+from cluster.api.routes.conditions import report_wait
 from cluster.commands.deployments.stacks import Deployment, WantedService, Watch, deploy_stack
 from cluster.conditions.condition import condition_of
 from cluster.locality.claims import observe
@@ -200,8 +200,11 @@ class Api:
             clock=SimpleNamespace(now=lambda: self._site.now),
             node=SimpleNamespace(extensions=SimpleNamespace(members_of=lambda _: {})),
         )
-        request = SimpleNamespace(query={key: str(value) for key, value in query.items()})
-        return json.loads(judge_wait.__wrapped__(context, request).body)
+        report = report_wait(context, {key: str(value) for key, value in query.items()})
+        return json.loads(json.dumps(report.content))
+
+    def follow_wait(self, query: dict[str, Any], _tick: object) -> list[Any]:
+        return [self.judge_wait(query)]
 
 
 @pytest.fixture

@@ -65,7 +65,7 @@ class Output:
             time.sleep(seconds)
             self.tick()
 
-        return Poller(sleep=sleep)
+        return Poller(sleep=sleep, tick=self.tick)
 
     @contextmanager
     def showing_errors(self, client: EngineClient | None = None) -> Iterator[None]:

@@ -20,6 +20,9 @@ from stack.errors import NotConverged, RolledBack, TimedOut, Unschedulable
 Notify = Callable[[ServiceEvent | WarningEvent], None]
 Notified = dict[str, ServiceEvent | WarningEvent]
 
+STREAM_S: Final = 5.0
+"""The managers send changes for so long. The connection is then free to renew a lease."""
+
 _ERRORS: Final = {"unschedulable": Unschedulable, "timed out": TimedOut}
 
 _VERDICT_S: Final = 10.0
@@ -50,7 +53,7 @@ def converge(
     is_deployment: bool = False,
     notified: Notified | None = None,
 ) -> None:
-    """Poll until the services have run for `stable_s`, and no update of them is under way.
+    """Wait until the services have run for `stable_s`, and no update of them is under way.
 
     Without a `mark`, failures count from now on. A domain that has never answered is tried for a
     while, and then gets a warning, unless the wait `is_deployment`.
@@ -66,12 +69,15 @@ def converge(
         "timeout": nanoseconds(waiting.timeout_s),
         "stable": nanoseconds(waiting.stable_s),
         "all-domains": str(is_deployment).lower(),
+        "follow": nanoseconds(STREAM_S),
         **(mark._asdict() if mark else {}),
     }
     notified = {} if notified is None else notified
 
-    def look() -> bool:
-        shown = client.judge_wait(query)
+    def follow() -> bool:
+        return any(map(has_succeeded, client.follow_wait(query, poller.tick)))
+
+    def has_succeeded(shown: Json) -> bool:
         if gone := set(service_ids) - {service["ID"] for service in shown["Services"]}:
             names = ", ".join(sorted(gone))
             raise NotConverged(f"services were removed during the deployment: {names}")
@@ -86,8 +92,11 @@ def converge(
             notify(WarningEvent(message=_of_unawaited_jobs(verdict["UnawaitedJobs"])))
         return bool(verdict["State"] == "succeeded")
 
+    def time_out() -> TimedOut:
+        return TimedOut(f"not running after {waiting.timeout_s:g} s")
+
     limit_s = waiting.timeout_s + waiting.stable_s + _VERDICT_S
-    poller.wait_until(look, lambda: TimedOut(f"not running after {waiting.timeout_s:g} s"), limit_s)
+    poller.wait_until(follow, time_out, limit_s, is_stream=True)
 
 
 def nanoseconds(seconds: float) -> int:

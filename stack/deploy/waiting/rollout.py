@@ -4,7 +4,7 @@ The API calls that watch a rollout. Its state is "held" if it has succeeded, and
 it is rolled back.
 """
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from typing import Final
 
@@ -12,13 +12,15 @@ import msgspec
 
 from stack.deploy.events import AnyEvent, WarningEvent
 from stack.deploy.options import WaitOptions
-from stack.deploy.poller import INTERVAL_S, Poller
+from stack.deploy.poller import Poller
 from stack.deploy.waiting.converge import (
+    STREAM_S,
     Mark,
     Notified,
     converge,
     error_of,
     mark_now,
+    nanoseconds,
     notify_changes,
 )
 from stack.deploy.waiting.deployment_status import consequence, describe_end
@@ -36,7 +38,7 @@ _OLD_TASKS_S: Final = 15.0
 
 
 class RolloutWatch:
-    """Takes single looks at a rollout, so that a caller can follow several side by side.
+    """Follows a rollout, or takes single looks at it so that a caller can follow several.
 
     Attributes:
         is_up: whether all services ran at the last look, although perhaps not yet for long enough.
@@ -59,6 +61,7 @@ class RolloutWatch:
         self._poller = poller
         self._notified: Notified = {}
         self._is_undone = False
+        self._state = "under way"  # at the last look
         self._has_old_tasks = False
         self._reached_at = poller.now()
 
@@ -68,14 +71,13 @@ class RolloutWatch:
         Raises:
             NotConverged: as for `look` and `converge`.
         """
-        while not self.look():
-            self._poller.sleep(INTERVAL_S)
+        while not self._listen(STREAM_S):
+            pass
         # With start-first the old task ends last, and only then is it known whether it was killed.
         until_s = self._poller.now() + _OLD_TASKS_S
         with suppress(NotConverged):  # what another client does now leaves this outcome as it is
             while self._has_old_tasks and self._poller.now() < until_s:
-                self._poller.sleep(INTERVAL_S)
-                self.look()
+                self._listen(until_s - self._poller.now())
         self._converge(service_ids, WaitOptions(timeout_s, stable_s=0), None)
 
     def join(
@@ -85,14 +87,13 @@ class RolloutWatch:
 
         The caller has read it, so that a failure since then is not taken for an earlier one.
         """
-        began_s = self._poller.now()
+        until_s = self._poller.now() + waiting.timeout_s
         is_open = rollout.get("State") in UNDECIDED
         try:
-            while is_open and not self.look():
-                if self._poller.now() - began_s > waiting.timeout_s:
+            while is_open and not self._listen(until_s - self._poller.now()):
+                if self._poller.now() > until_s:
                     late = f"is not decided after {waiting.timeout_s:g} s"
                     raise TimedOut(f"revision {self._revision} {late}")
-                self._poller.sleep(INTERVAL_S)
         except TimedOut:
             if rollout["OnFailure"] == "atomic" or self._is_undone:
                 raise
@@ -113,19 +114,45 @@ class RolloutWatch:
             TimedOut: it took too long, and nothing has returned.
             NotConverged: it failed otherwise, or another client has deployed or removed the stack.
         """
+        return self._read(0)
+
+    def _listen(self, left_s: float) -> bool:
+        """Do as `look` for each report of one stream, and pause if another stream has to follow."""
+        asked_at_s = self._poller.now()
+        has_succeeded = self._read(max(0, min(left_s, STREAM_S)))
+        if not has_succeeded or self._has_old_tasks:
+            self._poller.pause_since(asked_at_s)
+        return has_succeeded
+
+    def _read(self, follow_s: float) -> bool:
+        has_succeeded = False
+        for shown in self._reports(follow_s):
+            has_succeeded = self._take_report(shown)
+        return has_succeeded
+
+    def _reports(self, follow_s: float) -> Iterator[Json]:
+        """Iterate over the reports of one stream, which ends early while no manager responds."""
+        query = {
+            "follow": nanoseconds(follow_s),
+            "revision": self._revision or None,
+            "state": self._state,
+        }
         try:
-            shown = self._client.stack_rollout(self._stack)
+            for shown in self._client.follow_rollout(self._stack, query, self._poller.tick):
+                self._reached_at = self._poller.now()
+                yield shown
         except EngineUnreachable, Unavailable:
             if self._poller.now() - self._reached_at > _UNREACHABLE_TIMEOUT_S:
                 raise
-            return False
-        self._reached_at = self._poller.now()
+
+    def _take_report(self, shown: Json) -> bool:
         rollout = shown["Rollout"]
         if rollout is None and not shown["HasServices"]:
             raise NotConverged(f"stack {self._stack} was removed during the deployment")
         if rollout is None or self._revision not in (0, rollout["Revision"]):
             raise NotConverged(f"another client deployed stack {self._stack} in the meantime")
         self._revision = rollout["Revision"]
+        self._state = rollout["State"]
         if "Failure" in rollout and rollout["State"] != "failed":
             self._notify_undoing(rollout)
         notify_changes(shown["Services"], self._notified, self._notify)

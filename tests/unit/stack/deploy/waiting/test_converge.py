@@ -20,9 +20,9 @@ class Managers:
         self._answers = list(answers)
         self._now_s = 0.0
 
-    def judge_wait(self, query: dict[str, Any]) -> dict[str, Any]:
+    def follow_wait(self, query: dict[str, Any], _tick: object) -> list[dict[str, Any]]:
         self.queries.append(dict(query))
-        return self._answers.pop(0) if len(self._answers) > 1 else self._answers[0]
+        return [self._answers.pop(0) if len(self._answers) > 1 else self._answers[0]]
 
     def wait(self) -> None:
         poller = Poller(lambda: self._now_s, self._sleep)
