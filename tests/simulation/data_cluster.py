@@ -73,6 +73,7 @@ from stack.deploy.poller import Poller
 from stack.deploy.waiting.converge import converge
 from stack.engine import connection, own_node
 from stack.engine.client import EngineClient
+from stack.engine.early_responses import Answer, Request
 from stack.engine.endpoint import Endpoint
 from stack.engine_api.losses import NO_CONSENT, Consent
 from stack.features.run import commands as run_command
@@ -519,12 +520,13 @@ class _Client(EngineClient):
         """Take one report at a time, as the simulation has no sockets for a stream."""
         yield self.request("GET", path, {**query, "follow": 0})
 
-    def _send(
-        self, method: str, target: str, payload: bytes | None, headers: Mapping[str, str]
-    ) -> tuple[Any, bytes]:
-        response = self._cluster.answer(method, target, payload or b"", headers)
-        head = SimpleNamespace(status=response.status, headers={"content-type": JSON})
-        return head, response.body or b""
+    def _send(self, requests: Sequence[Request], prefix: str) -> Iterator[Answer]:
+        if not all(request.changes_nothing for request in requests):
+            self.forget_reads()
+        for request in requests:
+            method, target, headers, payload = self._message(request, prefix)
+            response = self._cluster.answer(method, target, payload or b"", headers)
+            yield Answer(response.status, JSON, response.body or b"")
 
 
 class _Clock(VirtualClock):
