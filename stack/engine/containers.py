@@ -8,9 +8,9 @@ from typing import Final
 from urllib.parse import quote
 
 from stack.engine.connection import Connection
-from stack.engine.http_connection import HttpError
+from stack.engine.http_connection import HttpError, Response
 from stack.engine.payloads import Json
-from stack.errors import EngineError, EngineUnreachable, StackError
+from stack.errors import EngineError, EngineUnreachable, NotFound, StackError
 lazy from stack.engine.raw_stream import RawStream
 
 _STAT_HEADER: Final = "x-docker-container-path-stat"
@@ -88,24 +88,37 @@ class Containers:
         with suppress(StackError), self._connection.another() as fresh:  # ours may be long idle
             fresh.request("POST", f"/{place}/{action}", query)
 
-    def stat(self, container: str, path: str) -> PathStat:
+    def stat(self, container: str, path: str, *, explains: bool = True) -> PathStat:
         """Return what a path in a container is.
 
         Raises:
-            NotFound: it does not exist.
+            NotFound: it does not exist. If the error `explains` whether the container does, that
+                takes another request.
         """
         place = _path(container, "archive")
         try:
             with self._connection.responding("HEAD", place, {"path": path}) as response:
                 response.read()
-        except EngineError:
-            next(self.archive(container, path), None)  # raises it again, with the server's reason
+        except EngineError as error:
+            if explains or not isinstance(error, NotFound):
+                next(self.archive(container, path), None)  # raises it with the server's reason
             raise
-        try:
-            content = json.loads(base64.b64decode(response.headers[_STAT_HEADER]))
-        except KeyError, ValueError:
-            raise EngineUnreachable("the server did not describe the path") from None
-        return PathStat(content)
+        return _stat_in(response)
+
+    def stat_and_archive(self, container: str, path: str) -> tuple[PathStat, Iterator[bytes]]:
+        """Return what `stat` and `archive` do, with one request."""
+        place = _path(container, "archive")
+        stats = []
+
+        def read() -> Iterator[bytes]:
+            with self._connection.responding("GET", place, {"path": path}) as response:
+                stats.append(_stat_in(response))
+                yield b""  # the head is there
+                yield from response.chunks()
+
+        chunks = read()
+        next(chunks)
+        return stats[0], chunks
 
     def archive(self, container: str, path: str) -> Iterator[bytes]:
         """Iterate over a tar archive of a file or directory."""
@@ -126,6 +139,14 @@ class Containers:
         )
         response.read()
         stream.close()
+
+
+def _stat_in(response: Response) -> PathStat:
+    try:
+        content = json.loads(base64.b64decode(response.headers[_STAT_HEADER]))
+    except KeyError, ValueError:
+        raise EngineUnreachable("the server did not describe the path") from None
+    return PathStat(content)
 
 
 def _path(container: str, action: str) -> str:

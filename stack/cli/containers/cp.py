@@ -102,9 +102,9 @@ class _ContainerPath(NamedTuple):
     path: str
     keep_owner: bool
 
-    def followed(self) -> str:
+    def followed(self, stat: PathStat) -> str:
         """Return what the path points to if it is a link, which the engine resolves."""
-        target = self.containers.stat(self.id, self.path).link_target
+        target = stat.link_target
         return target if target and posixpath.isabs(target) else self.path
 
 
@@ -112,13 +112,15 @@ class _ContainerPath(NamedTuple):
 
 
 def _copy_from(remote: _ContainerPath, target: str, *, follow_link: bool) -> None:
-    path = remote.followed() if follow_link else remote.path
+    path = remote.path
+    if follow_link:
+        path = remote.followed(remote.containers.stat(remote.id, path))
     if target == _STANDARD_STREAM:
         for chunk in remote.containers.archive(remote.id, path):
             sys.stdout.buffer.write(chunk)
         return
-    into, name = _local_target(Path(target), target, remote.containers.stat(remote.id, path), path)
-    chunks = remote.containers.archive(remote.id, path)
+    stat, chunks = remote.containers.stat_and_archive(remote.id, path)
+    into, name = _local_target(Path(target), target, stat, path)
     # a chunk of any size will do: tarfile keeps what it does not need yet
     reader: Any = SimpleNamespace(read=lambda _size: next(chunks, b""))
     with tarfile.open(fileobj=reader, mode="r|") as files:
@@ -278,8 +280,11 @@ def _container_target(
     own_name = Path(os.path.abspath(source)).name  # noqa: PTH100 - a link keeps its name
     target = remote.path
     try:
-        target = remote.followed()
-        stat = remote.containers.stat(remote.id, target)
+        # The upload reports a missing container too, unless a missing directory prevents it.
+        stat = remote.containers.stat(remote.id, target, explains=target.endswith("/"))
+        target = remote.followed(stat)
+        if target != remote.path:
+            stat = remote.containers.stat(remote.id, target)
     except NotFound as error:
         if str(error).startswith(NO_SUCH_CONTAINER):
             raise

@@ -2,11 +2,13 @@
 
 import re
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from functools import partial
 from http import HTTPStatus
 from typing import NamedTuple
 
 from stack.console.output.listings import natural_order
+from stack.console.project_choice import project_here
 from stack.console.service_names import refuse_name_of_project, service_called
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Service, Task, node_name, stack_in
@@ -53,6 +55,38 @@ def find_replicas(client: EngineClient, text: str, index: int = 0) -> Replicas:
         NotFound: there is no such task, it does not run, or its service is not deployed.
         StackError: several stacks have a service of that name.
     """
+    likely = [partial(_wanted_tasks, client, name) for name in _likely_names(text)]
+    with client.reading_ahead(client.services, *likely):
+        return _find_replicas(client, text, index)
+
+
+@contextmanager
+def reaching(target: Target) -> Iterator[None]:
+    """Add a note to the server's error that the target's container does not exist, saying why."""
+    try:
+        yield
+    except NotFound as error:
+        if target.hint and NO_SUCH_CONTAINER in str(error):
+            error.add_note(target.hint)
+        raise
+
+
+def _likely_names(text: str) -> list[str]:
+    """Guess the full name of the service that a text means; a right guess saves a round trip."""
+    name = text.partition(".")[0]
+    if "_" in name:
+        return [name]
+    with suppress(UsageError):  # the search for the service reports it, if it matters
+        if stack := project_here():
+            return [f"{stack}_{name}"]
+    return []
+
+
+def _wanted_tasks(client: EngineClient, service_name: str) -> list[Task]:
+    return client.tasks({"service": service_name, "desired-state": "running"})
+
+
+def _find_replicas(client: EngineClient, text: str, index: int) -> Replicas:
     services = client.services()
     service, place = _service_and_place(services, text)
     if service is None:
@@ -65,7 +99,7 @@ def find_replicas(client: EngineClient, text: str, index: int = 0) -> Replicas:
     if index and "Global" in service["Spec"]["Mode"]:
         raise UsageError(f"--index: {full_name} is global: name a task by its node, as {text}.NODE")
     place = str(index) if index else place
-    tasks = client.tasks({"service": service["ID"], "desired-state": "running"})
+    tasks = _wanted_tasks(client, full_name)
     running = [one for one in tasks if one["Status"]["State"] == "running"]
     starting = [one for one in tasks if _awaits_readiness(one)]
     reachable = [*sorted(running, key=lambda one: one.get("Slot") or 0), *starting]
@@ -79,17 +113,6 @@ def find_replicas(client: EngineClient, text: str, index: int = 0) -> Replicas:
         return Replicas(targets, sorted(absent, key=natural_order))
     wanted = f"task {full_name}.{place}" if place else f"task of service {full_name}"
     raise NotFound(HTTPStatus.NOT_FOUND, f"no {wanted} runs: see 'stack service ps {full_name}'")
-
-
-@contextmanager
-def reaching(target: Target) -> Iterator[None]:
-    """Add a note to the server's error that the target's container does not exist, saying why."""
-    try:
-        yield
-    except NotFound as error:
-        if target.hint and NO_SUCH_CONTAINER in str(error):
-            error.add_note(target.hint)
-        raise
 
 
 def _target(service_name: str, task: Task, full_text: str) -> Target:

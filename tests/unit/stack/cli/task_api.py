@@ -1,5 +1,6 @@
 """An API with tasks that commands can name."""
 
+from contextlib import nullcontext
 from typing import Any
 
 from stack.engine_api.well_known import NAMESPACE_LABEL
@@ -7,6 +8,9 @@ from stack.engine_api.well_known import NAMESPACE_LABEL
 
 class Api:
     """The services and tasks of a cluster."""
+
+    def reading_ahead(self, *_: object) -> nullcontext[None]:
+        return nullcontext()
 
     def services(self) -> list[dict[str, Any]]:
         return [
@@ -17,7 +21,7 @@ class Api:
         ]
 
     def tasks(self, filters: dict[str, str]) -> list[dict[str, Any]]:
-        name = filters["service"].removeprefix("id-")
+        name = filters["service"]
         if name == "shop_agent":
             return [_task(name, 0, "n1"), _task(name, 0, "n2")]
         return [_task(name, 3, "n1"), _task(name, 2, "n2"), _task(name, 1, "n1", "starting")]

@@ -25,7 +25,7 @@ class Files:
         self.root = root
         self.forged = b""  # sent instead of the container's archive
 
-    def stat(self, _container: str, path: str) -> PathStat:
+    def stat(self, _container: str, path: str, **_: bool) -> PathStat:
         place = self._place(path)
         if not os.path.lexists(place):
             raise NotFound(404, f"Could not find the file {path}")
@@ -33,6 +33,9 @@ class Files:
         mode = 1 << 27 if is_link else (1 << 31 if place.is_dir() else 0)
         target = f"/{place.resolve().relative_to(self.root)}" if is_link else ""
         return PathStat({"name": place.name, "mode": mode, "linkTarget": target})
+
+    def stat_and_archive(self, container: str, path: str) -> tuple[PathStat, Iterator[bytes]]:
+        return self.stat(container, path), self.archive(container, path)
 
     def archive(self, _container: str, path: str) -> Iterator[bytes]:
         if self.forged:
@@ -67,7 +70,7 @@ def files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Files:
     (near / "link").symlink_to("directory")
     monkeypatch.chdir(near)
     files = Files(far)
-    client = SimpleNamespace(containers=files, services=list)
+    client = SimpleNamespace(containers=files, services=list, reading_ahead=Api().reading_ahead)
     monkeypatch.setattr(command_context, "api_client", lambda _ctx: client)
     return files
 
@@ -164,11 +167,11 @@ class Replicas(Api):
     def tasks(self, filters: dict[str, str]) -> list[dict[str, Any]]:
         return self.listed
 
-    def stat(self, container: str, path: str) -> PathStat:
+    def stat(self, container: str, path: str, **_: bool) -> PathStat:
         return self.files[container].stat(container, path)
 
-    def archive(self, container: str, path: str) -> Iterator[bytes]:
-        return self.files[container].archive(container, path)
+    def stat_and_archive(self, container: str, path: str) -> tuple[PathStat, Iterator[bytes]]:
+        return self.files[container].stat_and_archive(container, path)
 
     def extract(self, container: str, path: str, archive: Iterable[bytes], **more: bool) -> None:
         if not (self.files[container].root / path.lstrip("/")).is_dir():
