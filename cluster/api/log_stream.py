@@ -1,7 +1,8 @@
 """Streams the logs of services and tasks, as `routes.services` and `routes.tasks` request them.
 
 Lines are sent in the frames of `stack.engine_api.log_frames`; those of a task with a terminal are
-sent without frames.
+sent without frames. With the parameter ``names``, the details of a line also name its task and
+node, so that the client need not look them up.
 """
 
 from collections.abc import Mapping, Sequence
@@ -22,8 +23,14 @@ from cluster.model.messages.logs import ALL_LINES, LogLine, LogOptions, LogSelec
 from cluster.model.services.service import TaskSpec
 from cluster.model.tasks.task import Task
 from cluster.model.units import Timestamp
+from cluster.store.state import ClusterState
 from stack.engine_api.log_frames import encode_frame
-from stack.engine_api.well_known import NODE_ID_LABEL, SERVICE_ID_LABEL, TASK_ID_LABEL
+from stack.engine_api.well_known import (
+    LOG_NAME_DETAIL,
+    NODE_ID_LABEL,
+    SERVICE_ID_LABEL,
+    TASK_ID_LABEL,
+)
 
 _LATEST_TIMESTAMP_NS: Final = 2**63 - 1  # what a signed integer of 64 bits holds
 
@@ -44,6 +51,8 @@ async def stream_logs(
     options = _options(request.query)
     has_terminal = template.container.tty
     has_timestamps = lenient_flag(request.query, "timestamps")
+    has_names = lenient_flag(request.query, "names")
+    store = api.node.replica()  # a token's own view is too costly to make for each line
     sees_values = api.caller.sees_values
     is_framed = request.version >= _FRAMES_SINCE and not has_terminal
     response = web.StreamResponse(headers={"Content-Type": _FRAMES if is_framed else _RAW})
@@ -61,7 +70,8 @@ async def stream_logs(
                 if task.id != unfinished:
                     if line.details != added and options.has_details:
                         added = line.details
-                        details = _details(task, added if sees_values else "")
+                        name = _name_of(store.view(), task) if has_names else ""
+                        details = _details(task, name, added if sees_values else "")
                     content = details + content
                     if has_timestamps:
                         content = f"{rfc3339_fixed(line.timestamp)} ".encode() + content
@@ -122,8 +132,20 @@ def _tail(text: str) -> int:
     raise InvalidArgument('tail value must be a positive integer or "all"')
 
 
-def _details(task: Task, details: str) -> bytes:
+def _name_of(state: ClusterState, task: Task) -> str:
+    """Return the names of a task and its node, as a search of logs has them: "web.1@h2"."""
+    node = state.node(task.node_id)
+    return f"{task.name}@{task.node_id if node is None else node.shown_name}"
+
+
+def _details(task: Task, name: str, details: str) -> bytes:
     """Return the IDs that the Docker client needs, and the details that the log driver added."""
-    words = {NODE_ID_LABEL: task.node_id, SERVICE_ID_LABEL: task.service_id, TASK_ID_LABEL: task.id}
+    words: dict[str, str] = {
+        NODE_ID_LABEL: task.node_id,
+        SERVICE_ID_LABEL: task.service_id,
+        TASK_ID_LABEL: task.id,
+    }
+    if name:
+        words[LOG_NAME_DETAIL] = name
     pairs = [f"{key}={quote(value, safe='')}" for key, value in words.items()]
     return (",".join(sorted([*pairs, *filter(None, details.split(","))])) + " ").encode()

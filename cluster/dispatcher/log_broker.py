@@ -14,7 +14,7 @@ from typing import Final
 import msgspec
 
 from cluster.ca.identity import NodeIdentity
-from cluster.commands.stack_revisions import has_services, services_of_stack
+from cluster.commands.stack_revisions import services_of_stack
 from cluster.model.ids import NewId, NodeId, TaskId
 from cluster.model.messages.logs import ALL_LINES, LogLine, LogOptions, LogSelection
 from cluster.model.nodes.node import Node
@@ -289,11 +289,17 @@ def _tasks(selection: LogSelection, state: ClusterState) -> list[Task]:
         task = state.task(selection.task_id)
         found = [] if task is None else [task]
     elif selection.stack:
-        services = services_of_stack(state, selection.stack)
+        services = _of_stack(selection, state)
         found = [task for one in services for task in state.tasks_of_service(one.id)]
     else:
         found = state.tasks_of_service(selection.service_id)
     return [t for t in found if t.status.container is not None and t.node_id]
+
+
+def _of_stack(selection: LogSelection, state: ClusterState) -> list[Service]:
+    services = services_of_stack(state, selection.stack)
+    chosen = selection.chosen_services
+    return [service for service in services if not chosen or service.id in chosen]
 
 
 def _is_to_start(task: Task) -> bool:
@@ -310,5 +316,5 @@ def _may_grow(selection: LogSelection, state: ClusterState) -> bool:
         task = state.task(selection.task_id)
         return task is not None and not task.status.state.is_terminal
     if selection.stack:
-        return has_services(state, selection.stack)
+        return bool(_of_stack(selection, state))
     return state.service(selection.service_id) is not None

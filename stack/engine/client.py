@@ -133,10 +133,10 @@ class EngineClient(Connection):
         timestamps: bool,
         timeout_s: float | None = None,
     ) -> Iterator[list[LogLine]]:
-        """Iterate over a log, as many lines at a time as have arrived, on its own connection.
+        """Iterate over a log, as many lines at a time as have arrived.
 
         Args:
-            place: "services/ID" or "tasks/ID".
+            place: "stacks/NAME", "services/ID" or "tasks/ID".
             query: the parameters, including ``details``.
             framed: whether the log has frames, which those of terminals do not have.
             timestamps: whether ``timestamps`` is among the parameters.

@@ -17,7 +17,12 @@ from urllib.parse import parse_qsl
 import msgspec
 
 from stack.engine_api.log_frames import STDERR, STDOUT, split_frames
-from stack.engine_api.well_known import NODE_ID_LABEL, SERVICE_ID_LABEL, TASK_ID_LABEL
+from stack.engine_api.well_known import (
+    LOG_NAME_DETAIL,
+    NODE_ID_LABEL,
+    SERVICE_ID_LABEL,
+    TASK_ID_LABEL,
+)
 
 _RUN_BYTES = 32 * 1024 * 1024
 """So much of a log is sorted in memory at a time, and then written to a file as a sorted run."""
@@ -35,7 +40,7 @@ _TIME_AND_TASK = itemgetter(0, 1)
 class LogLine(msgspec.Struct, frozen=True, gc=False):
     """A line that a task printed, with its end of line.
 
-    `timestamp` is "" if none was requested.
+    `timestamp` is "" if none was requested, and `name` if the server has not named task and node.
     """
 
     node_id: str
@@ -45,6 +50,7 @@ class LogLine(msgspec.Struct, frozen=True, gc=False):
     text: bytes
     is_error: bool
     is_remark: bool = False  # of ``stack`` itself, such as how the container has ended
+    name: str = ""
 
 
 def log_lines(
@@ -62,18 +68,19 @@ def log_lines(
             if timestamps:
                 timestamp = first.decode(errors="replace")
                 first, _, text = text.partition(b" ")
-            lines.append(LogLine(*_ids(first), timestamp, text, stream == STDERR))
+            node, service, task, name = _origin(first)
+            lines.append(LogLine(node, service, task, timestamp, text, stream == STDERR, name=name))
         if lines:
             yield lines
 
 
 @lru_cache(maxsize=_CACHED_TASKS)
-def _ids(details: bytes) -> tuple[str, str, str]:
-    """Return the IDs of the node, the service and the task."""
+def _origin(details: bytes) -> tuple[str, str, str, str]:
+    """Return the IDs of the node, the service and the task, and the `LogLine.name`."""
     found = dict(parse_qsl(details.decode(errors="replace"), separator=","))
     node = found.get(NODE_ID_LABEL, "")
     service = found.get(SERVICE_ID_LABEL, "")
-    return node, service, found.get(TASK_ID_LABEL, "")
+    return node, service, found.get(TASK_ID_LABEL, ""), found.get(LOG_NAME_DETAIL, "")
 
 
 def _frames(chunks: Iterable[bytes]) -> Iterator[list[tuple[int, bytes]]]:

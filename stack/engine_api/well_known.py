@@ -44,6 +44,9 @@ too, so Docker Swarm clears the entrypoint as well.
 EARLY_CHECKS_LABEL: Final = "com.stackyard.early-checks"
 """On a service: with "false", only the engine runs the health check of a starting task."""
 
+LOG_NAME_DETAIL: Final = "com.stackyard.name"
+"""In the details of a log's line, on request: the names of its task and node, as in "web.1@h2"."""
+
 CONTAINER_NAME_LABEL: Final = "com.stackyard.container-name"
 """On a service: its ``container_name``, which is otherwise only one of its aliases."""
 

@@ -125,11 +125,16 @@ async def inspect_stack(api: RequestContext, request: ApiRequest) -> web.StreamR
 
 @ROUTES.add("GET", "/stacks/{name}/logs", tokens="stack", dashboard="look", is_plain=True)
 async def stack_logs(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Stream the logs of all services of a stack, in frames also where they have a terminal."""
+    """Stream the logs of a stack's services, in frames also where they have a terminal.
+
+    ``services`` may choose some of them by their IDs.
+    """
     name = request.parameter("name")
     if not has_services(api.state, name):
         raise NotFound(f"stack {name} not found")
-    return await stream_logs(api, request, LogSelection(stack=name), TaskSpec())
+    chosen = frozenset(filter(None, request.query.get("services", "").split(",")))
+    selection = LogSelection(stack=name, chosen_services=chosen)
+    return await stream_logs(api, request, selection, TaskSpec())
 
 
 @ROUTES.add("GET", "/stacks/{name}/revisions", tokens="stack", dashboard="look")

@@ -39,8 +39,12 @@ class LogLine(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 
 class LogSelection(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """The source of a log: all tasks of a stack or a service, or one task."""
+    """The source of a log: all tasks of a stack or a service, or one task.
+
+    If there are `chosen_services`, the other services of the stack are left out.
+    """
 
     service_id: ServiceId = ServiceId("")
     task_id: TaskId = TaskId("")
     stack: str = ""
+    chosen_services: frozenset[str] = frozenset()

@@ -1,7 +1,7 @@
 """Selects the lines of a log from Docker's routes, which lack --index, --until and --grep."""
 
 import functools
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from datetime import datetime
 
 from stack.engine.client import EngineClient
@@ -23,6 +23,11 @@ def of_replica(client: EngineClient, log: Batches, index: int) -> Iterator[list[
             return False
 
     return _kept(log, lambda line: is_of_replica(line.task_id))
+
+
+def of_services(log: Batches, service_ids: Collection[str]) -> Iterator[list[LogLine]]:
+    """Keep the lines of some services."""
+    return _kept(log, lambda line: line.service_id in service_ids)
 
 
 def before(log: Batches, until_s: float) -> Iterator[list[LogLine]]:

@@ -1,23 +1,24 @@
 """``stack logs`` and ``stack service logs``: print the logs of tasks on all nodes.
 
 The nodes search their logs, with those of removed containers (`stack.features.logs.search`).
-Docker's routes serve --follow.
+Docker's routes serve --follow, and one stream in their format serves the services of a stack.
 """
 
 import sys
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
 from contextlib import suppress
 from functools import partial
 from itertools import chain, groupby
 from operator import attrgetter
 from typing import Final, NamedTuple
+from urllib.parse import quote
 
 import click
 import msgspec
 
 from stack.cli.containers.log_deadline import followed_until
-from stack.cli.containers.log_selection import after, before, containing, of_replica
+from stack.cli.containers.log_selection import after, before, containing, of_replica, of_services
 from stack.console.command_context import pass_client, print_warnings
 from stack.console.compose_options import index_option, no_color_option
 from stack.console.option_groups import Decorator, option_group, repeated_option, text_option
@@ -30,7 +31,7 @@ from stack.console.terminal import one_line
 from stack.deploy.secrets.hidden_values import bytes_without_hidden
 from stack.engine.client import EngineClient
 from stack.engine.log_lines import LogLine, in_order_of_time
-from stack.engine.payloads import Json, Service, node_name
+from stack.engine.payloads import Json, Service, node_name, stack_in
 from stack.engine_api.log_search import MOST_TEXT_BYTES
 from stack.errors import NotDeployed, NotFound, StackError, UsageError
 from stack.features.logs.matches import Matching, last_of_each_task, with_context
@@ -163,33 +164,55 @@ def stack_logs(client: EngineClient, names: tuple[str, ...], *, shown: _Format) 
     default for a week; --follow shows these only with --since, --until or --grep.
     """
     shown = msgspec.structs.replace(shown, joins_streams=True)
-    targets = []
-    for name in dict.fromkeys(names) or [stack_here()]:
-        services = client.stack_services(name)
-        if services and root_option("project_name") and named_services([name], lambda: client):
-            services = []  # the project's service wins over the stack of that name
-        if services:
-            targets.append(_Target([{"stack": name}], _sources(services)))
-        elif names:
-            targets.append(_find(client, name))
-        else:
-            error = StackError(f"nothing found in stack: {name}")
-            targets.append(_Target([{"stack": name}], [], error))
-    _show(client, targets, shown)
+    _show(client, _targets(client, names), shown)
 
 
-def _sources(services: Iterable[Service]) -> list[_Source]:
-    return [
-        _Source(f"services/{one['ID']}", _has_terminal(one["Spec"].get("TaskTemplate") or {}))
-        for one in sorted(services, key=lambda one: str(one["Spec"]["Name"]))
-    ]
+def _targets(client: EngineClient, names: Sequence[str]) -> list[_Target]:
+    """Return what the arguments stand for, after two round trips for any number of them."""
+    wanted = list(dict.fromkeys(names)) or [stack_here()]
+    with client.reading_ahead(*(partial(client.stack_services, name) for name in wanted)):
+        stacks = {name: client.stack_services(name) for name in wanted}
+        for name in filter(stacks.get, wanted):
+            if root_option("project_name") and named_services([name], lambda: client):
+                stacks[name] = []  # the project's service wins over the stack of that name
+        others = [name for name in names if name and not stacks[name]]
+        lookups: list[Callable[[], object]] = [partial(client.service, name) for name in others]
+        if any("_" not in name for name in others):  # it is no full name of a stack's service
+            lookups.append(client.services)
+        with client.reading_ahead(*lookups):
+            targets = []
+            for name, services in stacks.items():
+                if services:
+                    sources = [_source(service, is_whole_stack=True) for service in services]
+                    targets.append(_Target([{"stack": name}], sources))
+                elif names:
+                    targets.append(_find(client, name))
+                else:
+                    error = StackError(f"nothing found in stack: {name}")
+                    targets.append(_Target([{"stack": name}], [], error))
+            return targets
+
+
+def _source(service: Service, *, is_whole_stack: bool = False) -> _Source:
+    spec = service["Spec"]
+    has_terminal = _has_terminal(spec.get("TaskTemplate") or {})
+    return _Source(f"services/{service['ID']}", has_terminal, stack_in(spec), is_whole_stack)
 
 
 class _Source(NamedTuple):
-    """The path of a service or task, and whether its containers have a terminal."""
+    """The path of a log, and whether its lines lack frames as its containers have a terminal.
+
+    Attributes:
+        stack: that of a service, "" for none.
+        is_whole_stack: the service was meant as a part of its stack.
+        service_ids: those that are wanted of a stack's log; empty for all.
+    """
 
     place: str
-    has_terminal: bool
+    has_terminal: bool = False
+    stack: str = ""
+    is_whole_stack: bool = False
+    service_ids: frozenset[str] = frozenset()
 
 
 class _Target(NamedTuple):
@@ -314,31 +337,36 @@ def _follow(
             "stdout": 1,
             "stderr": 1,
             "details": 1,
+            "names": 1,
+            "services": ",".join(sorted(source.service_ids)) or None,
             "follow": 1,
             "timestamps": int(has_times),
             "tail": shown.tail,
             "since": shown.since or None,
         }
-        with client.another() as own_client:
-            framed = not source.has_terminal
-            request = partial(own_client.logs, source.place, framed=framed, timestamps=has_times)
-            log = request(query)
-            if shown.until:
-                whole = {**query, "follow": 0, "tail": "all"}
-                if shown.tail == "0":
-                    whole["since"] = f"{max(began_s, float(shown.since or 0)):.9f}"
-                left_s = float(shown.until) - began_s + _LAST_LINES_S
-                log = followed_until(log, left_s, partial(request, whole))
-            if printed:
-                log = after(log, printed)
-            if shown.index:
-                log = of_replica(client, log, shown.index)
-            if not shown.matching.is_plain:
-                log = with_context(log, shown.matching)
-            elif shown.matching.texts:
-                log = containing(log, shown.matching.texts[0])
-            yield from before(log, float(shown.until)) if shown.until else log
+        framed = not source.has_terminal
+        request = partial(client.logs, source.place, framed=framed, timestamps=has_times)
+        log = request(query)
+        if shown.until:
+            whole = {**query, "follow": 0, "tail": "all"}
+            if shown.tail == "0":
+                whole["since"] = f"{max(began_s, float(shown.since or 0)):.9f}"
+            left_s = float(shown.until) - began_s + _LAST_LINES_S
+            log = followed_until(log, left_s, partial(request, whole))
+        if source.service_ids:  # a leader of 0.7.0 sends all services
+            log = of_services(log, source.service_ids)
+        if printed:
+            log = after(log, printed)
+        if shown.index:
+            log = of_replica(client, log, shown.index)
+        if not shown.matching.is_plain:
+            log = with_context(log, shown.matching)
+        elif shown.matching.texts:
+            log = containing(log, shown.matching.texts[0])
+        yield from before(log, float(shown.until)) if shown.until else log
 
+    if not shown.index:  # that is about one service, also if the stack gets another one
+        sources = _joined_by_stack(sources)
     if len(sources) == 1:
         _print(client, read(sources[0]), shown)
     else:
@@ -349,6 +377,23 @@ def _follow(
                 one.result()
         finally:  # the threads end with the process
             threads.shutdown(wait=False, cancel_futures=True)
+
+
+def _joined_by_stack(sources: Iterable[_Source]) -> list[_Source]:
+    """Replace the services of each stack with the log of that stack, which is one connection."""
+    joined = []
+    stack_of = attrgetter("stack")
+    for stack, group in groupby(sorted(sources, key=stack_of), key=stack_of):
+        members = list(group)
+        place = f"stacks/{quote(stack, safe='')}"
+        if any(member.is_whole_stack for member in members):
+            joined.append(_Source(place))
+        elif stack and len(members) > 1:
+            ids = frozenset(member.place.removeprefix("services/") for member in members)
+            joined.append(_Source(place, service_ids=ids))
+        else:
+            joined += members
+    return joined
 
 
 def _check_replica(client: EngineClient, source: _Source, index: int) -> None:
@@ -368,7 +413,7 @@ def _print(
     """Print batches of lines, by default each to the stream that its container wrote it to.
 
     Long lines arrive in parts, of which only the first gets the task's name and the timestamp.
-    Without `names`, the tasks are looked up in the cluster.
+    Without `names`, the tasks that the server has not named are looked up in the cluster.
     """
     prefixes: dict[str, bytes] = {}  # by the ID of the task
     unfinished: tuple[str, bool] | None = None  # the task and stream whose last line has no end yet
@@ -407,7 +452,7 @@ def _find(client: EngineClient, name: str) -> _Target:
             return _Target([{"name": task["ID"]}], [source])
         error.args = (f"service or task {name} not found",)
         return _Target([*_in_project(name), {"name": name}] if name else [], [], error)
-    return _Target([{"service": service["Spec"]["Name"]}], _sources([service]))
+    return _Target([{"service": service["Spec"]["Name"]}], [_source(service)])
 
 
 def _in_project(name: str) -> list[dict[str, str]]:
@@ -424,6 +469,8 @@ def _has_terminal(template: Json) -> bool:
 
 def _task_name(client: EngineClient, line: LogLine) -> str:
     """Return the names of a line's task and node: "web.1@h2"."""
+    if line.name:
+        return line.name
     with suppress(NotFound):
         found = client.task(line.task_id)
         service = client.service(found["ServiceID"])["Spec"]["Name"]

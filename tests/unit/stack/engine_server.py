@@ -112,7 +112,7 @@ class EngineServer:
         match method, path.strip("/").split("/"):
             case "GET", ["_ping"]:
                 return None
-            case _, ["stacks", stack, *rest] if not self.is_swarm:
+            case _, ["stacks", stack, *rest] if not self.is_swarm and rest != ["logs"]:
                 return self._of_stack(method, stack, rest, query, body)
             case "GET", ["version"]:
                 shown = {"Version": self.release, "ApiVersion": self.api_version}
@@ -200,7 +200,7 @@ class EngineServer:
             case "DELETE", ["secrets" | "configs" as kind, name]:
                 self.files[kind].remove(self._file(kind, name))
                 return None
-            case "GET", ["services" | "tasks" as kind, name, "logs"]:
+            case "GET", ["stacks" | "services" | "tasks" as kind, name, "logs"]:
                 self.log_queries.append({**query, "of": f"{kind}/{name}"})
                 if name in self.quiet:
                     self.quiet[name].wait()

@@ -15,8 +15,9 @@ from cluster.model.ids import NodeId, ServiceId, TaskId
 from cluster.model.messages.logs import LogLine, LogOptions, LogSelection
 from cluster.model.tasks.task import Task
 from cluster.model.units import Timestamp
+from stack.engine.log_lines import log_lines
 from stack.engine_api.well_known import NAMESPACE_LABEL, PAGE_HEADER
-from tests.compat.memory_node import MemoryNode, counting_ids
+from tests.compat.memory_node import MANAGER_ID, MemoryNode, counting_ids
 from tests.support.manual_clock import ManualClock
 from tests.unit.cluster.api.golden_files import golden, parse_timestamp
 from tools.support.builders import make_service, make_task
@@ -76,6 +77,19 @@ async def test_a_stack_has_one_log(node: MemoryNode, session: aiohttp.ClientSess
     async with session.get("/stacks/blog/logs?stdout=1") as answer:
         assert answer.status == 404
     assert [selection for selection, _ in node.printed.asked] == [LogSelection(stack="shop")]
+
+
+async def test_a_client_may_choose_services_and_ask_for_names(
+    node: MemoryNode, session: aiohttp.ClientSession
+) -> None:
+    assert node.memory is not None
+    node.memory.put(make_service("shop_db", labels={NAMESPACE_LABEL: "shop"}))
+    node.printed.lines = [(msgspec.structs.replace(_task(), node_id=MANAGER_ID), _line("out\n"))]
+    async with session.get("/stacks/shop/logs?stdout=1&details=1&names=1&services=a,b") as answer:
+        [[line]] = log_lines([await answer.read()], framed=True, timestamps=False)
+    hostname = node.memory.view().node(MANAGER_ID).hostname
+    assert (line.name, line.text) == (f"{SERVICE}.1@{hostname}", b"out\n")
+    assert node.printed.asked[0][0].chosen_services == {"a", "b"}
 
 
 @pytest.mark.parametrize("number", [0, 1])

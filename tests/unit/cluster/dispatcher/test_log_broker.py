@@ -134,6 +134,10 @@ async def test_the_log_of_a_stack_has_its_services_and_no_others(world: World) -
             assert sorted(await _rest(reader)) == [("shop_a", b"a\n"), ("shop_b", b"a\n")]
         with world.broker.open(LogSelection(stack="shop"), FOLLOW) as reader:
             assert reader.may_grow
+        for chosen, tasks in (({"shop_b", "shop_c"}, ["shop_b"]), ({"shop_c"}, [])):
+            selection = LogSelection(stack="shop", chosen_services=frozenset(chosen))
+            with world.broker.open(selection, FOLLOW) as reader:
+                assert (list(reader.known), reader.may_grow) == (tasks, bool(tasks))
 
 
 async def test_an_absent_node_is_named_and_not_awaited(world: World) -> None:

@@ -96,7 +96,7 @@ def test_up_hides_secrets_in_the_logs_that_it_follows_but_logs_does_not(failing:
     failing.engine.outcome = lambda _: {"State": "running"}
     failing.engine.log = b"2026-01-01T00:00:00Z a=b using canary-of-url\n"
     assert "using ***\n" in failing("up", "--stable", "0", "--no-log-prefix")
-    assert "canary-of-url" in failing("logs", "-f", "--no-log-prefix")
+    assert "canary-of-url" in failing("logs", "-f", "--no-log-prefix", "web")
 
 
 def test_an_error_in_the_files_quotes_no_secret(failing: Cli) -> None:

@@ -227,8 +227,7 @@ def test_logs_of_a_stack_are_those_of_its_services(cli: Cli) -> None:
         cli("service", "create", "-d", "--name", name, "-l", "com.docker.stack.namespace=shop", "a")
     cli("logs", "-f", "--tail", "3", "shop")
     asked = sorted((query["of"], query["tail"]) for query in cli.engine.log_queries)
-    ids = sorted(cli.engine.services)
-    assert asked == [(f"services/{one}", "3") for one in ids]
+    assert asked == [("stacks/shop", "3")]
 
 
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])

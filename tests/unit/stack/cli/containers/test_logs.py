@@ -90,17 +90,17 @@ def test_the_log_of_a_terminal_has_no_frames(cli: Cli) -> None:
 
 
 @pytest.mark.parametrize(("is_interrupted", "code"), [(True, 130), (False, 1)])
-def test_following_a_stack_can_be_ended_while_a_service_is_quiet(
+def test_following_stacks_can_be_ended_while_one_is_quiet(
     cli: Cli, *, is_interrupted: bool, code: int
 ) -> None:
     cli(*DEPLOY)
-    quiet, other = cli.engine.services
+    cli(*(word for word in DEPLOY if word != "shop"), "blog")
     end = threading.Event()
-    cli.engine.quiet = {quiet: end, **({other: end} if is_interrupted else {})}
+    cli.engine.quiet = {"shop": end, **({"blog": end} if is_interrupted else {})}
     cli.engine.log = _frame(1, "com.docker.swarm.node.id=n,com.docker.swarm.task.id=gone out\n")
     # Where tests run in a shell's background, they and what they start pass over interrupts.
     command = ["env", "--default-signal=INT", sys.executable]
-    command += ["-m", "stack", "-H", cli.host, "logs", "-f", "shop"]
+    command += ["-m", "stack", "-H", cli.host, "logs", "-f", "shop", "blog"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as running:
         try:
             assert running.stdout
@@ -113,6 +113,38 @@ def test_following_a_stack_can_be_ended_while_a_service_is_quiet(
         finally:
             running.kill()
             end.set()
+
+
+def _named_frame(service_id: str, name: str, text: str) -> bytes:
+    ids = f"com.docker.swarm.service.id={service_id},com.docker.swarm.task.id=t{service_id}"
+    return _frame(1, f"{ids},com.stackyard.name={name}%40alpha {text}\n")
+
+
+@pytest.mark.parametrize("options", ["", "-f", "-f --since 1h"])
+def test_the_log_of_a_stack_takes_one_connection(cli: Cli, options: str) -> None:
+    cli(*DEPLOY)
+    first, second = cli.engine.services
+    _let_nodes_find(cli, web=[])
+    cli.engine.log = _named_frame(first, "a.1", "one") + _named_frame(second, "b.1", "two")
+    if "--since" in options:
+        cli.engine.log = b""
+    cli.engine.connections = 0
+    shown = cli("logs", *options.split(), "shop")
+    assert cli.engine.connections == 1
+    if options == "-f":
+        assert shown == "a.1@alpha | one\nb.1@alpha | two\n"
+        assert [query["of"] for query in cli.engine.log_queries] == ["stacks/shop"]
+
+
+def test_named_services_of_a_stack_share_a_stream(cli: Cli) -> None:
+    cli(*DEPLOY)
+    first, second = cli.engine.services
+    cli.engine.log = _named_frame(first, "a.1", "one") + _named_frame("third", "c.1", "three")
+    cli.engine.connections = 0
+    assert cli("logs", "-f", "web", "shop_db") == "a.1@alpha | one\n"
+    [query] = cli.engine.log_queries
+    assert (query["of"], query["services"]) == ("stacks/shop", ",".join(sorted((first, second))))
+    assert cli.engine.connections == 1
 
 
 def test_control_characters_are_escaped_only_in_the_prefix_of_a_line(cli: Cli) -> None:
