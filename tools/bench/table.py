@@ -16,6 +16,7 @@ COMMANDS = (
     "names --rounds 3 --seconds 1",
     "footprint --quiet 10",
     "commands",
+    "wide --only connection ls status ps diff unchanged variable file layer",
     "run --rounds 10",
     "logs",
     "backups",

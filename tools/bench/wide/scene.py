@@ -14,9 +14,14 @@ from typing import Any, ClassVar
 from urllib.parse import quote
 
 from tools.bench.compared_clusters import until
-from tools.bench.wide.site import MANAGER, SWARM, WORKER, Client, Sample, Site
+from tools.bench.wide.site import ACCESSES, MANAGER, SWARM, WORKER, Client, Sample, Site
 from tools.lab.distant_hosts import Meter
 from tools.lab.engine import call
+
+DEPLOY = "stack deploy --stable 0"
+"""Waits until the tasks run, and does not watch them for five seconds more."""
+
+DOCKER_DEPLOY = "docker stack deploy --detach=true -c compose.yaml $STACK"
 
 
 @dataclass(frozen=True)
@@ -24,7 +29,7 @@ class Case:
     """A command, as a script of sh that runs in the project's directory.
 
     Attributes:
-        peer: the peer's script, if it has one. It may use $STACK and $SERVER.
+        peer: the peer's script, if it has one. Both may use `Scene.variables` and $SERVER.
         is_change: `Scene.change` comes before each run.
         is_for_people: a deploy token may not do it, so the token is a personal one.
     """
@@ -84,8 +89,12 @@ class Scene:
         )
 
     def variables(self) -> dict[str, str]:
-        """Return the variables that the scripts of the cases use."""
-        return {"STACK": self.stack}
+        """Return the variables that the scripts use; CONTAINER is that of the peer's service `app`."""
+        variables = {"STACK": self.stack}
+        named = quote(json.dumps({"name": [f"{self.stack}_app"]}))
+        for container in self.site.lab.engine(SWARM, "GET", f"/containers/json?filters={named}"):
+            variables["CONTAINER"] = container["Id"]
+        return variables
 
     def script(self, text: str) -> str:
         """Return a script with the scene's variables before it."""
@@ -101,6 +110,12 @@ class Scene:
         """Run a script in the project's directory with the login over SSH, without measuring it."""
         clients = self.site.peers if is_peer else self.site.ours
         return self.site.run(clients["ssh"], self.directory(is_peer=is_peer), self.script(text))
+
+    def run_with_each_access(self, text: str, *, is_peer: bool) -> None:
+        """Run a script as each user whose commands are timed, as each has a cache of its own."""
+        clients = self.site.peers if is_peer else self.site.ours
+        for access in ACCESSES:
+            self.site.run(clients[access], self.directory(is_peer=is_peer), self.script(text))
 
     def write_compose_file(self, model: Mapping[str, Any], *, is_peer: bool) -> None:
         """Write the project's compose file as JSON, which is YAML."""

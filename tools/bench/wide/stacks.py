@@ -3,10 +3,25 @@
 import random
 from typing import Any
 
-from tools.bench.wide.scene import Case, Scene
-from tools.bench.wide.site import Site
+from tools.bench.wide.first_page import open_first_page
+from tools.bench.wide.scene import DEPLOY, DOCKER_DEPLOY, Case, Scene
+from tools.bench.wide.site import Client, Sample, Site
+from tools.lab.distant_hosts import Meter
 
-DOCKER_DEPLOY = "docker stack deploy --detach=true -c compose.yaml $STACK"
+LOG_LINES = 2000
+
+_SESSION = "ssh -o ControlMaster=auto -S /run/bare-login $SERVER"
+_ONE_REQUEST = (
+    'if [ "$STACK_TOKEN" ]; then curl -sk https://${SERVER#*@}:2372/_ping; '
+    rf"else printf 'GET /_ping HTTP/1.0\r\n\r\n' | {_SESSION} stack system dial-stdio; fi"
+)
+_FOLLOW = (
+    "rm -f lines; mkfifo lines; stack logs -f --tail 1 >lines & "
+    "head -n $SERVICES lines; kill $!; wait"
+)
+_DOCKER_LOGS = (
+    "docker stack services -q $STACK | xargs -n 1 -P 8 docker service logs --tail 100 --no-resolve"
+)
 
 
 class Application(Scene):
@@ -18,12 +33,15 @@ class Application(Scene):
     usual = 10
     unit = "services"
     cases = (
+        Case("connection", _ONE_REQUEST),
         Case("ls", "stack ls", "docker stack ls"),
         Case("status", "stack status", "docker stack services $STACK"),
         Case("ps", "stack ps", "docker stack ps $STACK"),
         Case("diff", "EDITED=yes stack diff || [ $? = 10 ]"),
         Case("unchanged", "stack deploy --detach", DOCKER_DEPLOY),
         Case("variable", "stack deploy --detach", DOCKER_DEPLOY, is_change=True),
+        Case("doctor", "stack cluster doctor || [ $? = 1 ]", is_for_people=True),
+        Case("dashboard", "stack dashboard --no-browser", is_for_people=True),
     )
 
     def __init__(self, site: Site, size: int, rng: random.Random) -> None:
@@ -41,6 +59,13 @@ class Application(Scene):
         self.change(is_peer=is_peer)
         self.run(DOCKER_DEPLOY if is_peer else "stack deploy --detach", is_peer=is_peer)
         self.wait_for_tasks(min(self.size, self.usual), is_peer=is_peer)
+        if not is_peer:
+            self.run(f"{_SESSION} true", is_peer=is_peer)
+
+    def measure(self, meter: Meter, client: Client, case: Case, *, is_peer: bool) -> Sample:
+        if case.name == "dashboard":
+            return open_first_page(self.site, meter, client, case.ours)
+        return super().measure(meter, client, case, is_peer=is_peer)
 
     def change(self, *, is_peer: bool) -> None:
         self._releases[is_peer] = self.word()
@@ -76,3 +101,41 @@ class Application(Scene):
             if not is_placed:
                 service["deploy"] = {"placement": {"constraints": ["node.hostname == none"]}}
             self._model["services"][self.word()] = service
+
+
+class RunningApplication(Scene):
+    """Services that all run, and have each written `LOG_LINES` lines.
+
+    `follow` ends when it has the last line of each service, and `release` when the new task runs.
+    """
+
+    usual = 3
+    unit = "services"
+    cases = (
+        Case("logs", "stack logs --tail 100", _DOCKER_LOGS),
+        Case("follow", _FOLLOW),
+        Case("exec", "stack exec app true", "docker exec $CONTAINER true"),
+        Case("waiting", "stack deploy"),
+        Case("release", DEPLOY, is_change=True),
+    )
+
+    def __init__(self, site: Site, size: int, rng: random.Random) -> None:
+        super().__init__(site, size, rng)
+        self._services: dict[str, Any] = {}
+        for name in ("app", *(self.word() for _ in range(size - 1))):
+            line = f"GET /{self.word()}/{self.word()} 200"
+            script = f"for n in `seq {LOG_LINES}`; do echo {line} $$n; done"
+            command = ["sh", "-c", f"{script}; trap 'exit 0' TERM; sleep 100000 & wait"]
+            self._services[name] = {"image": site.image, "command": command}
+
+    def set_up(self, *, is_peer: bool) -> None:
+        self.change(is_peer=is_peer)
+        self.run(DOCKER_DEPLOY if is_peer else "stack deploy", is_peer=is_peer)
+        self.wait_for_tasks(self.size, is_peer=is_peer)
+
+    def change(self, *, is_peer: bool) -> None:
+        self._services["app"]["environment"] = {"RELEASE": self.word()}
+        self.write_compose_file({"services": self._services}, is_peer=is_peer)
+
+    def variables(self) -> dict[str, str]:
+        return super().variables() | {"SERVICES": str(self.size)}
