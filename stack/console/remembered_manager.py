@@ -9,7 +9,7 @@ backup that was restored for a rehearsal has the same ID.
 """
 
 import os
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from contextlib import suppress
 from http import HTTPStatus
 from typing import Any
@@ -50,29 +50,29 @@ class FollowingClient(EngineClient):
 
     def _attempt(self, request: Request) -> Any:
         """Send a request; only a read is repeated if the connection is lost."""
-        with self._keeping_responses():
-            self._version([request] if request.changes_nothing else ())
-            try:
-                response = super()._attempt(request)
-            except (EngineUnreachable, Unavailable) as error:
-                self._prefix = ""  # so that `_version` chooses a manager again
-                if not request.changes_nothing or isinstance(error, Unavailable):
-                    raise
-                self._version()
-                return super()._attempt(request)
+        self._version()
+        try:
+            response = super()._attempt(request)
+        except (EngineUnreachable, Unavailable) as error:
+            self._prefix = ""  # so that `_version` chooses a manager again
+            if not request.changes_nothing or isinstance(error, Unavailable):
+                raise
+            self._version()
+            return super()._attempt(request)
         if request.method != "GET" and request.target.startswith("/nodes/"):  # such as a promotion
             with suppress(StackError):
                 self._learn_managers()
         return response
 
-    def _version(self, reads: Sequence[Request] = ()) -> str:
+    def _version(self) -> str:
         """Return the prefix of the API's paths; it is empty until a manager has been chosen."""
         if not self._prefix and not self.is_pinned:
-            with self._keeping_responses():
-                self._choose_manager(reads)
-        return super()._version(reads)
+            asks_for_managers = self.endpoint.is_personal or not self.endpoint.managers
+            with self._lock, self._early.announcing([_MANAGERS] if asks_for_managers else ()):
+                self._choose_manager()
+        return super()._version()
 
-    def _choose_manager(self, reads: Sequence[Request]) -> None:
+    def _choose_manager(self) -> None:
         """Connect to the first manager that has a leader, else to the first host that responds.
 
         That host's error then tells the user what is wrong.
@@ -88,7 +88,7 @@ class FollowingClient(EngineClient):
         for url, found in {one.url: one for one in (first, *others)}.items():
             self.endpoint = found._replace(token=first.token, connect_timeout_s=timeout_s)
             try:
-                if self._learn_managers(reads):
+                if self._learn_managers():
                     break
                 failures.append(f"{url} is not a manager, is locked or has no leader")
                 answering.append(self.endpoint)
@@ -111,14 +111,13 @@ class FollowingClient(EngineClient):
         if self.endpoint.url != first.url:
             say(f"warning: {failures[0]}; going on with {self.endpoint.url}", err=True)
 
-    def _learn_managers(self, reads: Sequence[Request] = ()) -> bool:
+    def _learn_managers(self) -> bool:
         """Remember the managers that the connected one lists; return whether it can list them.
 
         Raises:
             EngineUnreachable: it does not respond, or manages another cluster.
         """
-        is_listed = self.endpoint.is_personal or not self.endpoint.managers
-        super()._version([_MANAGERS, *reads] if is_listed else reads)
+        super()._version()
         if self.endpoint.is_personal:
             self._learn_token_hosts()
         if self.endpoint.managers:

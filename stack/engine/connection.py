@@ -16,9 +16,8 @@ import re
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from datetime import datetime
-from functools import partial
 from http import HTTPStatus
 from socket import socket
 from threading import RLock
@@ -112,8 +111,7 @@ class Connection:
         self._may_be_older = False  # the last ping was answered by a cluster that named no release
         self._socket: socket | None = None
         self._lock = RLock()
-        self._early = EarlyResponses()  # shared with the connections that `another` returns
-        self._readers_ahead = 0  # how many contexts of `reading_ahead` are open
+        self._early = EarlyResponses()
         self._is_noting = False  # requests are noted for `reading_ahead`, and not sent
         self.default_headers: Mapping[str, str] = {}
         self.consent = NO_CONSENT  # goes with every change by `request`
@@ -139,7 +137,7 @@ class Connection:
         other.timeout_s = TIMEOUT_S
         other._socket = None  # noqa: SLF001
         other._lock = RLock()  # noqa: SLF001
-        other._readers_ahead = 0  # noqa: SLF001
+        other._early = EarlyResponses(self._early)  # noqa: SLF001
         return other
 
     def __enter__(self) -> Self:
@@ -204,43 +202,39 @@ class Connection:
         own_headers, payload = _encoded(method, body, headers)
         is_read = changes_nothing or method == "GET"
         request = Request(method, target, payload, tuple(own_headers.items()), not newest, is_read)
+
+        def attempt() -> Any:
+            with self._lock, self._early.announcing([request] if is_read else ()):
+                return self._attempt(request)
+
         with self._lock:  # another thread may be noting its requests
             if self._is_noting:
                 assert is_read or is_repeatable, "a response that comes ahead may be lost"
                 raise _Noted(request)
-        attempt = partial(self._attempt, request)
         return self.repeated(attempt) if is_read or is_repeatable else attempt()
 
-    @contextmanager
-    def reading_ahead(self, *calls: Callable[[], object]) -> Iterator[None]:
-        """Send the first request of each call now, all in one round trip and in this order.
+    def reading_ahead(self, *calls: Callable[[], object]) -> AbstractContextManager[None]:
+        """Announce the first request of each call, so that all share a round trip, in this order.
 
-        Within the context, the same requests get those responses, errors included. So the code in
-        it makes its calls as always, and is only faster. It must not poll for what was read ahead.
+        They are sent with the next read that needs the server. Within the context, the same
+        requests get those responses, errors included. So the code in it makes its calls as always,
+        and is only faster. It must not poll without `forget_reads`.
 
         Each call is ended at its first request, so it must do nothing else before that. The request
         may be a change that is repeatable, and the code in the context must then make it too. Any
-        change outdates what was read before it. Contexts may be nested, and send only what is new.
+        change outdates what was read before it. Reads last until the outermost context ends.
         """
         requests = [request for call in calls for request in self._first_request_of(call)]
-        with self._keeping_responses():
-            with suppress(EngineError):  # of the ping; the requests themselves report it
-                self.repeated(partial(self._send_ahead, requests))
-            yield
+        return self._early.announcing(requests)
+
+    def read_ahead(self, *calls: Callable[[], object]) -> None:
+        """Announce further reads for the open context of `reading_ahead`, if there is one."""
+        with self.reading_ahead(*calls):
+            pass
 
     def forget_reads(self) -> None:
-        """Have further requests sent, although they were read ahead."""
-        self._early.drop_reads()
-
-    @contextmanager
-    def _keeping_responses(self) -> Iterator[None]:
-        self._readers_ahead += 1
-        try:
-            yield
-        finally:
-            self._readers_ahead -= 1
-            if not self._readers_ahead:
-                self._early.drop_all()
+        """Have further requests sent, although their responses were read ahead."""
+        self._early.outdate_reads()
 
     def _first_request_of(self, call: Callable[[], object]) -> list[Request]:
         with self._lock:
@@ -253,19 +247,8 @@ class Connection:
                 self._is_noting = False
         return []
 
-    def _send_ahead(self, requests: Sequence[Request]) -> None:
-        """Send those requests that have no response yet, and keep the responses."""
-        are_reads = all(request.changes_nothing for request in requests)
-        if requests:
-            self._version(requests if are_reads else ())
-        if are_reads:
-            requests = [request for request in requests if not self._early.has(request)]
-        if requests:
-            self._keep(requests, self._prefix)
-
     def _keep(self, requests: Sequence[Request], prefix: str) -> None:
         """Send requests together, and keep the responses that their version has not spoiled."""
-        requests = list(dict.fromkeys(requests))
         for request, answer in zip(requests, self._exchange(requests, prefix), strict=False):
             is_of_other_version = request.is_versioned and prefix != self._offered_prefix()
             if answer.status != HTTPStatus.BAD_REQUEST or not is_of_other_version:
@@ -312,15 +295,15 @@ class Connection:
 
     def _attempt(self, request: Request) -> Any:
         """Send a `request` once, unless its response is there."""
-        if self._prefix or not request.is_versioned:
-            return self._result(request)
-        with self._keeping_responses():
-            self._version([request] if request.changes_nothing else ())
-            return self._result(request)
+        if request.is_versioned:
+            self._version()
+        if self._prefix and (due := self._early.take_due(request)):
+            self._keep(due, self._prefix)
+        return self._result(request)
 
     def _result(self, request: Request) -> Any:
         """Return what the response to a request says; the version must be negotiated."""
-        answer = self._early.take(request) if self._readers_ahead else None
+        answer = self._early.take(request)
         if answer is None:
             version = self._prefix
             (answer,) = self._exchange([request], version)
@@ -463,15 +446,15 @@ class Connection:
             raise self._unreachable(error) from None
         return response, stream
 
-    def _version(self, reads: Sequence[Request] = ()) -> str:
+    def _version(self) -> str:
         """Return the path prefix of the newest common API version; pings the server if unknown.
 
-        The `reads` go with the ping, in the newest version. stackd serves that on any engine.
+        Announced reads go with the ping in the newest version, which stackd serves on any engine.
         """
         if not self._prefix:
-            with self._keeping_responses():
-                self._early.drop_all()  # they may be of another server
-                self._keep([_PING, *reads], _NEWEST_PREFIX)
+            with self._lock, self._early.kept():
+                self.forget_reads()  # they may be of another server
+                self._keep(list(dict.fromkeys([_PING, *self._early.first_reads()])), _NEWEST_PREFIX)
                 self._result(_PING)
             prefix = self._offered_prefix()
             if prefix and self._may_be_older:
@@ -545,7 +528,7 @@ class Connection:
         """Yield the responses; after one without a leader, each further one would take as long."""
         messages = [self._message(request, prefix) for request in requests]
         if not all(request.changes_nothing for request in requests):
-            self._early.drop_reads()
+            self.forget_reads()
         is_reusable = False
         number = 0
         try:

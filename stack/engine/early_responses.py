@@ -1,11 +1,16 @@
-"""Keeps the responses to requests that were sent before the command needed them.
+"""Keeps the requests that a command has announced, and the responses that came before their use.
 
-`stack.engine.connection.Connection.reading_ahead` sends such requests together, so that they cost
-one round trip. The command's own calls then find their responses here.
+`stack.engine.connection.Connection.reading_ahead` announces requests. They are sent together with
+the next request that needs the server, so that all cost one round trip. The command's own calls
+then find their responses here.
 """
 
 import time
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
 from http import HTTPStatus
+from itertools import takewhile
 from typing import Final, NamedTuple
 
 MAX_AGE_S: Final = 5.0
@@ -31,42 +36,98 @@ class Answer(NamedTuple):
     data: bytes
 
 
-class EarlyResponses:
-    """The responses that the connections of one command to one server have got ahead of time."""
+class _Kept(NamedTuple):
+    answer: Answer
+    arrived_s: float
+    changes: int  # that the command had sent by then
 
-    def __init__(self) -> None:
-        self._answers: dict[Request, tuple[Answer, float]] = {}
+
+@dataclass
+class _Changes:
+    """Counts the changes that all connections of a command have sent."""
+
+    count: int = 0
+
+
+class EarlyResponses:
+    """What one connection has announced and got ahead of time; it is empty outside of `kept`."""
+
+    def __init__(self, of_sibling: EarlyResponses | None = None) -> None:
+        self._announced: list[Request] = []
+        self._kept: dict[Request, _Kept] = {}
+        self._changes: _Changes = of_sibling._changes if of_sibling else _Changes()  # noqa: SLF001
+        self._depth = 0
+
+    @contextmanager
+    def kept(self) -> Iterator[None]:
+        """Keep requests and responses until the outermost of these contexts ends."""
+        self._depth += 1
+        try:
+            yield
+        finally:
+            self._depth -= 1
+            if not self._depth:
+                self._announced.clear()
+                self._kept.clear()
+
+    @contextmanager
+    def announcing(self, requests: Iterable[Request]) -> Iterator[None]:
+        """Announce requests. The changes among them are neither sent nor served afterwards."""
+        requests = list(requests)
+        changes = {request for request in requests if not request.changes_nothing}
+        with self.kept():
+            self._announced += requests
+            try:
+                yield
+            finally:
+                self._announced = [one for one in self._announced if one not in changes]
+                for request in changes:
+                    self._kept.pop(request, None)
+
+    def first_reads(self) -> list[Request]:
+        """Return the announced reads that no announced change precedes."""
+        return list(takewhile(lambda request: request.changes_nothing, self._announced))
+
+    def take_due(self, request: Request) -> list[Request]:
+        """Return what is to be sent together now that `request` is needed; it may be nothing.
+
+        A change that was not announced goes alone, and the announced reads wait for its end.
+        """
+        is_announced = request in self._announced
+        is_behind_change = is_announced and request not in self.first_reads()
+        if not is_announced or (self._has(request) and not is_behind_change):
+            return []
+        reads = self.first_reads()
+        due = [one for one in reads if not self._has(one)] + self._announced[len(reads) :]
+        self._announced = []
+        return list(dict.fromkeys(due))
 
     def add(self, request: Request, answer: Answer) -> None:
         """Keep the response to a request; give the responses in the order of their requests."""
         if not request.changes_nothing:
-            self.drop_reads()
-        self._answers[request] = (answer, time.monotonic())
-
-    def has(self, request: Request) -> bool:
-        """Whether `take` would return a response."""
-        kept = self._answers.get(request)
-        return kept is not None and time.monotonic() - kept[1] < MAX_AGE_S
+            self.outdate_reads()
+        self._kept[request] = _Kept(answer, time.monotonic(), self._changes.count)
 
     def take(self, request: Request) -> Answer | None:
         """Return the response to a request, or None if that has to be sent.
 
         The response to a change serves once. So does a failure of the server, which may pass.
         """
-        kept = self._answers.get(request)
-        if kept is None or not self.has(request):
+        if not self._has(request):
             return None
-        answer, _ = kept
+        answer = self._kept[request].answer
         if not request.changes_nothing or answer.status >= HTTPStatus.INTERNAL_SERVER_ERROR:
-            self._answers.pop(request, None)
+            del self._kept[request]
         return answer
 
-    def drop_reads(self) -> None:
-        """Forget what was read, as a change may have outdated it."""
-        for request in list(self._answers):
-            if request.changes_nothing:
-                self._answers.pop(request, None)
+    def outdate_reads(self) -> None:
+        """Stop using what any connection of the command has read so far."""
+        self._changes.count += 1
 
-    def drop_all(self) -> None:
-        """Forget all responses."""
-        self._answers.clear()
+    def _has(self, request: Request) -> bool:
+        kept = self._kept.get(request)
+        if kept is None:
+            return False
+        if not request.changes_nothing:  # it has been carried out, however long ago
+            return True
+        return kept.changes == self._changes.count and time.monotonic() - kept.arrived_s < MAX_AGE_S

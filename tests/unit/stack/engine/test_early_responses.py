@@ -68,6 +68,7 @@ def test_many_requests_with_large_responses_do_not_block_each_other(client, serv
     server.nodes[0]["Spec"]["Labels"] = {"large": "x" * 20_000}
     calls = [partial(client.nodes, {"name": f"{number}" * 300}) for number in range(600)]
     with client.reading_ahead(*calls):
+        calls[0]()
         server.nodes = []
         assert len(calls[-1]()) == 1
 
@@ -82,15 +83,25 @@ def test_a_server_of_an_older_version_gets_the_reads_again_together(client, serv
 
 def test_a_nested_context_sends_only_what_is_new(client, trips):
     with client.reading_ahead(client.nodes):
-        with client.reading_ahead(client.nodes, client.tasks):
-            pass
+        client.nodes()
+        client.read_ahead(client.nodes, client.tasks)
+        client.networks()
         client.tasks()
-    assert trips.taken()[1:] == [["GET /v1.50/tasks"]]
+    assert trips.taken()[1:] == [["GET /v1.50/tasks", "GET /v1.50/networks"]]
+
+
+def test_a_change_is_not_sent_once_its_context_has_ended(client, server):
+    with client.reading_ahead():
+        with client.reading_ahead(partial(client.lease_stack, "shop", "me", 30, "mine")):
+            pass
+        client.nodes()
+    assert server.leases == {}
 
 
 @pytest.mark.parametrize("cause", ["a change", "another connection's change", "age", "the end"])
 def test_a_response_is_not_used_once_it_may_be_outdated(client, server, monkeypatch, cause):
     with client.reading_ahead(client.nodes):
+        client.nodes()
         server.nodes = []
         assert client.nodes()
         if cause == "a change":
@@ -107,6 +118,7 @@ def test_a_response_is_not_used_once_it_may_be_outdated(client, server, monkeypa
 def test_reads_behind_a_change_are_sent_anew_and_the_change_serves_once(client, server, trips):
     lease = partial(client.lease_stack, "shop", "me", 30, "mine")
     with client.reading_ahead(client.nodes):
+        client.nodes()
         server.nodes = []
         with client.reading_ahead(lease, client.nodes):
             assert lease() == {"Token": "mine"}
@@ -126,10 +138,13 @@ def test_a_manager_without_a_leader_is_not_waited_for_once_for_each_read(client,
         return answer(method, path, query, body)
 
     server.answer = without_leader
+    client.info()
     with client.reading_ahead(client.nodes, client.tasks):
-        server.answer = answer
         with pytest.raises(Unavailable):
             client.nodes()
+        server.answer = answer
+        server.tasks = [{"ID": "late"}]
+        assert client.tasks() == server.tasks
         assert client.nodes() == server.nodes
 
 
