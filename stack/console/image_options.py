@@ -19,6 +19,7 @@ from stack.console.terminal import say
 from stack.deploy.images import image_digests, pulled_tags
 from stack.deploy.images.database_images import DatabaseImages
 from stack.deploy.images.pull_policy import SPARING, Pull, SparingLookup, data_lookup, policies_in
+from stack.deploy.images.registry_lookup import Query, RegistryLookup
 from stack.deploy.planning.plan import ObservedStack
 from stack.deploy.planning.step_images import observed_steps, step_specs, with_step_images
 from stack.engine.client import EngineClient
@@ -57,7 +58,7 @@ class ImageOptions(msgspec.Struct, frozen=True):
         named = {**spec, "Name": spec.get("Name", "")}
         logins = self.logins([named])
         stack = stack_in(spec)
-        lookup = image_digests.registry_lookup(client, stack)
+        lookup = RegistryLookup(client, stack)
         nothing = ObservedStack(services={}, network_ids={})
         resolve = (self.resolve or "always") if is_new else "never"
         resolved = image_digests.resolve_images(
@@ -124,7 +125,25 @@ class StackPinning:
     def refresh(self) -> None:
         """Clear the cached digests, as tags may have moved."""
         self._lookups: SparingLookup | None = None
+        self._lookup_logins: dict[str, str] | None = None
         self._local = image_digests.engine_lookup(self._client)
+
+    def expect(self, wanted: StackSpec, observed: ObservedStack) -> None:
+        """Announce the requests of `pinned`; only the services have to be observed."""
+        observed = _with_steps(observed)
+        is_first = self._lookups is None
+        lookups = self._lookups_for(wanted, observed)
+        policies = self._policies(wanted, observed)
+        asking = self._asking(wanted, observed)
+        is_sparing = self._choice.pull in SPARING
+        sparing = [spec for spec in asking if is_sparing or spec["Name"] in policies]
+        lookups.pushed.expect(Query(image_digests.image_of(spec), "") for spec in sparing)
+        lookups.anywhere.expect(
+            self._queries(wanted, [spec for spec in asking if spec not in sparing])
+        )
+        if is_first:  # a new image without a digest is looked for in the manager's engine
+            new = (one for one in asking if image_digests.needs_lookup(one, observed, "changed"))
+            self._client.read_ahead(*(partial(self._local, image_digests.image_of(s)) for s in new))
 
     def pinned(self, wanted: StackSpec, observed: ObservedStack) -> StackSpec:
         """Return the stack with pinned images, and print which images come from a new source.
@@ -143,19 +162,26 @@ class StackPinning:
         specs = _services_and_steps(wanted)
         with_steps = _with_steps(observed)
         lookups = self._lookups_for(wanted, with_steps)
-        policies = self._policies(wanted, with_steps)
-        resolve = choice.resolve or "always"
-        asking = (one for one in specs if image_digests.needs_lookup(one, with_steps, resolve))
-        resolved = image_digests.resolve_images(
-            specs,
-            with_steps,
-            resolve,
-            choice.logins(specs),
-            lookups.find if choice.pull in SPARING else lookups.anywhere,
-            self._local,
-            built,
-            lookups.by_policy(asking, policies, self._client.now_s),
-        )
+        asking = self._asking(wanted, with_steps)
+        with self._client.reading_ahead():
+            self.expect(wanted, observed)
+            policies = self._policies(wanted, with_steps)
+            spared = lookups.by_policy(asking, policies, self._client.now_s)
+            queries = self._queries(wanted, [spec for spec in asking if spec["Name"] not in spared])
+            is_sparing = choice.pull in SPARING
+            lookups.anywhere.expect(
+                query for query in queries if not is_sparing or lookups.asks_registry(query.image)
+            )
+            resolved = image_digests.resolve_images(
+                specs,
+                with_steps,
+                choice.resolve or "always",
+                self._logins_for_lookups(wanted),
+                lookups.find if is_sparing else lookups.anywhere,
+                self._local,
+                built,
+                spared,
+            )
         if resolved.unbuilt and self._supply is not None and not resolved.refused:
             self._supplied = self._supply(resolved.unbuilt)
             self._supply = None
@@ -164,12 +190,7 @@ class StackPinning:
             self._announce(resolved.unbuilt)
         choice.report(resolved, self._printed)
         self._printed.update(resolved.warnings, (remark.text for remark in resolved.remarks))
-        for line in image_digests.new_origins(
-            wanted.name, specs, resolved.services, with_steps, self._pusher_of
-        ):
-            if line not in self._printed:
-                say(line, err=True)
-                self._printed.add(line)
+        self._print_new_origins(wanted.name, specs, resolved.services, with_steps)
         number = len(wanted.services)
         services = resolved.services[:number]
         steps = resolved.services[number:]
@@ -180,6 +201,20 @@ class StackPinning:
         self._last = _Pinned(wanted, resolved.services, with_steps, follows_pulls)
         return pinned
 
+    def _print_new_origins(
+        self, stack: str, specs: Sequence[Json], pinned: Sequence[Json], observed: ObservedStack
+    ) -> None:
+        changes = list(image_digests.changed_digests(specs, pinned, observed))
+        digests = {digest for change in changes for digest in (change.new, change.former) if digest}
+        with self._client.reading_ahead(
+            *(partial(self._pusher_of, one) for one in sorted(digests))
+        ):
+            lines = list(image_digests.new_origins(stack, changes, self._pusher_of))
+        for line in lines:
+            if line not in self._printed:
+                say(line, err=True)
+                self._printed.add(line)
+
     def note_pulls(self, wanted: StackSpec, observed: ObservedStack) -> None:
         """Look up each tag that is held back until a pull, and let deployments take a new image."""
         observed = _with_steps(observed)
@@ -188,6 +223,9 @@ class StackPinning:
         if not specs:
             return
         logins = self.logins(specs)
+        lookups.anywhere.expect(
+            Query(image_digests.image_of(spec), logins.get(spec["Name"], "")) for spec in specs
+        )
         newest = {}
         for spec in specs:
             tag = pulled_tags.tag_of(spec)
@@ -216,6 +254,22 @@ class StackPinning:
         with suppress(OSError):  # a note that stays is not for the images that run now
             pulls.write(pulled_tags.after_deployment(pulls.read(), last.specs, last.observed))
 
+    def _asking(self, wanted: StackSpec, observed: ObservedStack) -> list[Json]:
+        """Return the services and steps for which ``--resolve-image`` wants a digest."""
+        resolve = self._choice.resolve or "always"
+        specs = _services_and_steps(wanted)
+        return [spec for spec in specs if image_digests.needs_lookup(spec, observed, resolve)]
+
+    def _logins_for_lookups(self, wanted: StackSpec) -> dict[str, str]:
+        """Return the logins by service; they are read once, as a helper may make new ones."""
+        if self._lookup_logins is None:
+            self._lookup_logins = self._choice.logins(_services_and_steps(wanted))
+        return self._lookup_logins
+
+    def _queries(self, wanted: StackSpec, specs: Sequence[Json]) -> list[Query]:
+        logins = self._logins_for_lookups(wanted)
+        return [Query(image_digests.image_of(spec), logins.get(spec["Name"], "")) for spec in specs]
+
     def _policies(self, wanted: StackSpec, observed: ObservedStack) -> dict[str, str]:
         """Return each ``pull_policy`` that neither an option nor ``stack pull`` has overruled."""
         if self._choice.pull != "policy":
@@ -239,16 +293,13 @@ class StackPinning:
         self, stack: str, built: Collection[str], observed: ObservedStack
     ) -> SparingLookup:
         choice = self._choice
-        lookup = partial(
-            image_digests.registry_lookup, self._client, stack, built, is_for_run=choice.is_for_run
-        )
-        pushed = cache(lookup(is_pushed=True))
+        lookup = partial(RegistryLookup, self._client, stack, built, is_for_run=choice.is_for_run)
         known = self._client.stack_images(stack, choice.data_from)
         databases = known.get("Databases") or ()
         return SparingLookup(
             choice.pull,
-            pushed,
-            cache(lookup()),
+            lookup(is_pushed=True),
+            lookup(),
             observed,
             self._local,
             data_lookup(known.get("DataImages") or (), built),

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
+from typing import Any
 
 import msgspec
 
@@ -33,7 +34,7 @@ def keep(
     """Notify of unchanged services, and send their logins, which may be newer than those in use."""
     for step in steps:
         notify(step.event)
-        _send_login(client, step, logins.get(step.name, ""))
+    _update_in_place(client, steps, logins)
     return Applied(tuple(step.object_id for step in steps), warnings=())
 
 
@@ -57,14 +58,8 @@ def apply(
         OutOfSequence: a service has changed since it was read; the request is not applied.
         EngineError: the API refused; the request is not applied.
     """
-    kept: list[str] = []
-    for step in steps:
-        match step.action, step.kind:
-            case "keep", _:
-                _send_login(client, step, logins.get(step.name, ""))
-                kept.append(step.object_id)
-            case "update", "secret" | "config":
-                _update_file(client, step)
+    kept = [step.object_id for step in steps if step.action == "keep"]
+    _update_in_place(client, steps, logins)
     answer = client.deploy_stack(stack, {**about, **deployment_request(steps, logins)})
     followers = _restarted_with_dependencies(steps)
     for step in steps:
@@ -154,28 +149,33 @@ def _replicas(spec: Json) -> int | None:
     return (mode["Replicated"] or {}).get("Replicas", 1) if "Replicated" in mode else None
 
 
-def _update_file(client: EngineClient, step: Step) -> None:
-    """Update the labels of a secret or config, and retry once if it has changed meanwhile."""
-    assert step.action == "update", "removals come last, by themselves"
-    assert step.kind in {"secret", "config"}
-    try:
-        version = step.current["Version"]["Index"]
-        client.repeated(
-            partial(client.update_file, step.kind, step.object_id, version, step.request)
-        )
-    except OutOfSequence:
-        version = client.file(step.kind, step.object_id)["Version"]["Index"]
-        client.update_file(step.kind, step.object_id, version, step.request)
+def _update_in_place(
+    client: EngineClient, steps: Iterable[Step], logins: Mapping[str, str]
+) -> None:
+    """Send the logins of unchanged services, and new labels of secrets and configs, all together.
 
+    An update of an object that has changed meanwhile is tried once more.
+    """
+    due = [
+        step
+        for step in steps
+        if (step.action == "keep" and logins.get(step.name))
+        or (step.action == "update" and step.kind in {"secret", "config"})
+    ]
 
-def _send_login(client: EngineClient, step: Step, login: str) -> None:
-    """Send the login for an unchanged service, if there is one."""
-    if not login:
-        return
-    try:
-        version = step.current["Version"]["Index"]
-        spec = step.current["Spec"]
-        client.repeated(partial(client.update_service, step.object_id, version, spec, login))
-    except OutOfSequence:
-        current = client.service(step.object_id)
-        client.update_service(step.object_id, current["Version"]["Index"], current["Spec"], login)
+    def update(step: Step, current: Mapping[str, Any]) -> None:
+        version = current["Version"]["Index"]
+        if step.kind in {"secret", "config"}:
+            client.update_file(step.kind, step.object_id, version, step.request, is_repeatable=True)
+        else:
+            login = logins[step.name]
+            client.update_service(
+                step.object_id, version, current["Spec"], login, is_repeatable=True
+            )
+
+    with client.reading_ahead(*(partial(update, step, step.current) for step in due)):
+        for step in due:
+            try:
+                update(step, step.current)
+            except OutOfSequence:
+                update(step, client.request("GET", f"/{step.kind}s/{step.object_id}"))

@@ -24,13 +24,14 @@ changes. They do the same with a service whose storage another service takes ove
 
 import contextlib
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from functools import partial
 from http import HTTPStatus
 from typing import Protocol
 
 import msgspec
 
 from stack.deploy.apply import Applied, apply, keep, named_services
-from stack.deploy.data.incomplete_databases import settle_incomplete_databases
+from stack.deploy.data.incomplete_databases import settle_incomplete_databases, wanted_tasks
 from stack.deploy.data.path_table import (
     check_take_overs,
     record_former_paths,
@@ -49,6 +50,7 @@ from stack.deploy.inputs.project_stack import ProjectStack
 from stack.deploy.inputs.record import inputs_after, remembered, remembered_in
 from stack.deploy.lease import StackLease, author
 from stack.deploy.options import StackOptions, WaitOptions
+from stack.deploy.planning.fixed_settings import volume_mounts
 from stack.deploy.planning.plan import (
     ObservedStack,
     Step,
@@ -57,11 +59,11 @@ from stack.deploy.planning.plan import (
     services_to_remove_first,
 )
 from stack.deploy.planning.plan_file import PlanFile, check_plan
-from stack.deploy.planning.stack_reader import adopt, read_stack
+from stack.deploy.planning.stack_reader import adopt, first_reads, read_stack, stack_reads
 from stack.deploy.poller import Poller
 from stack.deploy.project_losses import project_losses
 from stack.deploy.stopping.removal import Removal
-from stack.deploy.trial import pruning_warnings, try_steps
+from stack.deploy.trial import announce_comparison, pruning_warnings, try_steps
 from stack.deploy.waiting.converge import Mark, converge, mark_now, nanoseconds
 from stack.deploy.waiting.failure_details import failure_events
 from stack.deploy.waiting.proxy_delivery import specs_of, wait_for_routes
@@ -94,6 +96,10 @@ _PRUNED_AT_ONCE = ("service", "network")
 
 class Images(Protocol):
     """Pins the images of one deployment, and has the logins with which nodes pull them."""
+
+    def expect(self, wanted: StackSpec, observed: ObservedStack) -> None:
+        """Announce the requests of `pinned`; only the services have been observed."""
+        ...
 
     def pinned(self, wanted: StackSpec, observed: ObservedStack) -> StackSpec:
         """Return the stack with pinned images; registries are queried once."""
@@ -169,6 +175,14 @@ class Deployment:
             NotConverged: the deployment was accepted and failed.
             StackError: the server refused something.
         """
+        with self._client.reading_ahead(*first_reads(self._client, self._described.name)):
+            observed = announce_comparison(
+                self._client, self._described, self._options.images.expect
+            )
+            self._client.read_ahead(partial(mark_now, self._client, _ids_of(observed)))
+            self._run()
+
+    def _run(self) -> None:
         found = self._compare_and_judge()
         self._store(found)
         accepted = dict.fromkeys(loss.text for loss in self._described.losses)
@@ -181,8 +195,8 @@ class Deployment:
             if self._client.consent != NO_CONSENT:  # without it, the comparison has refused them
                 self._settle_first_starts()
             return
-        ids = [service["ID"] for service in found.observed.services.values()]
-        self._mark = mark_now(self._client, ids)  # a manager that cannot judge fails here
+        # A manager that cannot judge fails here.
+        self._mark = mark_now(self._client, _ids_of(found.observed))
         if self._waiting is not None:
             pull_new_images(self._client, found.steps, self._logins(), self._waiting.timeout_s)
         with self._lock() as lease:
@@ -299,9 +313,17 @@ class Deployment:
 
     def _lock(self) -> StackLease:
         """Acquire the stack's lease, and switch to a poller that renews it."""
+        client = self._client
+        name = self._wanted.name
+        reads = stack_reads(client, self._described)
+        reads.append(partial(client.stack, name))
+        if any(volume_mounts(self._wanted.services)):  # for the backup
+            reads += (partial(default_volumes, client, name), partial(client.hides_values, name))
+            reads.append(partial(wanted_tasks, client, name))
         lease = StackLease.acquire(
-            self._client,
-            self._wanted.name,
+            client,
+            name,
+            reads=reads,
             wait_s=self._options.stack.wait_s,
             poller=self._poller,
             report=self._options.report_wait,
@@ -314,16 +336,17 @@ class Deployment:
 
         Notifies of each service, and sends logins, which may be newer than the ones in use.
         """
+        shown = self._shown_stack()
         applied = keep(self._client, found.steps, self._notify, self._logins())
         self._service_ids = applied.service_ids
         record_paths(self._client, self._described)
         pruned = pruning_warnings(self._client, self._described, found.removals)
         for warning in (*found.observed.other_volumes, *pruned):
             self._notify(WarningEvent(message=warning))
-        shown = self._shown_stack()
         self._accept_rollback(shown, lease_token, ends_rollout=True)  # the files ask for this
         self._renew_inputs(shown, found, lease_token)
         self._name_profile_images(lease_token)
+        self._client.forget_reads()  # what follows waits for changes
         if self._waiting is None:
             return
         waiting = msgspec.structs.replace(self._waiting, stable_s=0.0)
@@ -551,3 +574,7 @@ class Deployment:
         with contextlib.suppress(StackError):
             if self._client.services(label) or self._client.networks(label):
                 error.add_note(f"left as deployed; `stack rm {name}` removes it")
+
+
+def _ids_of(observed: ObservedStack) -> list[str]:
+    return [service["ID"] for service in observed.services.values()]

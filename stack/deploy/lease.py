@@ -7,7 +7,8 @@ was killed.
 import contextlib
 import getpass
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Self
 
 from stack.deploy.poller import Poller
@@ -53,20 +54,25 @@ class StackLease:
         wait_s: float,
         poller: Poller,
         report: Callable[[str], None] = lambda _: None,
+        reads: Sequence[Callable[[], object]] = (),
     ) -> Self:
         """Acquire the lease of a stack, waiting for another client to release it.
 
-        `report` gets one line when such a wait begins.
+        `report` gets one line when such a wait begins. The `reads` follow the request for the lease
+        in its round trip, for an open context of `EngineClient.reading_ahead`.
 
         Raises:
             Conflict: another client still holds it after `wait_s` seconds.
         """
         lease = cls(client, stack, poller)
         client.is_patient = True
+        request = partial(client.lease_stack, stack, lease._holder, LEASE_S, lease.token)
         started = poller.now()
         while True:
             try:
-                client.lease_stack(stack, lease._holder, LEASE_S, lease.token)
+                with client.reading_ahead(request):
+                    client.read_ahead(*reads)
+                    request()
                 break
             except Conflict:
                 if poller.now() - started >= wait_s:
@@ -74,6 +80,7 @@ class StackLease:
                 if not lease.was_waited_for:
                     report(f"Waiting up to {wait_s:g} s for another deployment of {stack} to end")
                 lease.was_waited_for = True
+                reads = ()  # each further attempt would read the whole stack
                 poller.sleep(_POLL_S)
         client.use_lease(lease.token)
         lease._renewed = poller.now()

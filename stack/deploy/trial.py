@@ -3,17 +3,20 @@
 Only the managers know the other stacks and the limits of a deploy token. Nothing is changed.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
 from typing import NamedTuple
 
 import msgspec
 
 from stack.check.refusals import refusal_of
 from stack.deploy.apply import deployment_request, named_services
+from stack.deploy.data.incomplete_databases import wanted_tasks
 from stack.deploy.planning.file_versions import base_of
-from stack.deploy.planning.plan import Step, make_plan, services_to_remove_first
+from stack.deploy.planning.plan import ObservedStack, Step, make_plan, services_to_remove_first
 from stack.deploy.planning.running_compose import RunningProject, running_projects, unexplained
-from stack.deploy.planning.stack_reader import read_stack
+from stack.deploy.planning.stack_reader import read_services, read_stack, stack_reads
 from stack.deploy.project_losses import project_losses
 from stack.engine.client import EngineClient
 from stack.engine_api.losses import Loss, accept_options, loss_from
@@ -59,6 +62,27 @@ class Verdict(msgspec.Struct, frozen=True):
             raise Unaccepted(self.losses)
 
 
+def announce_comparison(
+    client: EngineClient,
+    wanted: StackSpec,
+    expect_images: Callable[[StackSpec, ObservedStack], None] = lambda _wanted, _observed: None,
+) -> ObservedStack:
+    """Announce the reads of a comparison and its trial, and return the services that run.
+
+    `expect_images` announces the lookups of images, which depend on those services.
+    """
+    client.read_ahead(
+        *stack_reads(client, wanted),
+        partial(wanted_tasks, client, wanted.name),
+        partial(client.hides_values, wanted.name),
+    )
+    with suppress(StackError):  # the comparison reports it, after the mistakes in the files
+        observed = read_services(client, wanted.name)
+        expect_images(wanted, observed)
+        return observed
+    return ObservedStack(services={}, network_ids={})
+
+
 def try_stack(
     client: EngineClient, wanted: StackSpec, *, prune: bool = True, beside_compose: bool = False
 ) -> tuple[list[Step], Verdict]:
@@ -70,6 +94,7 @@ def try_stack(
     Raises:
         StackError: they would refuse it or a first fill, or an external object is missing.
     """
+    announce_comparison(client, wanted)
     observed = read_stack(client, wanted, beside_compose=beside_compose)
     steps = make_plan(wanted, observed, prune=prune)
     verdict = try_steps(client, wanted, steps, prune=prune)

@@ -17,7 +17,7 @@ from typing import Any, Final
 from urllib.parse import quote
 lazy import base64
 
-from stack.engine.connection import Connection
+from stack.engine.connection import Connection, error_of
 from stack.engine.endpoint import GET_A_CLUSTER
 from stack.engine.payloads import FileKind, Json, Named, Network, Node, Service, Task
 from stack.engine_api import well_known
@@ -105,6 +105,7 @@ class EngineClient(Connection):
         *,
         rollback: str | None = None,
         timeout_s: int | None = None,
+        is_repeatable: bool = False,
     ) -> list[str]:
         """Replace a service's spec, or with `rollback` "previous" restore the previous one.
 
@@ -113,7 +114,10 @@ class EngineClient(Connection):
         """
         path = f"/services/{quote(service_id, safe='')}/update"
         query = {"version": version, "rollback": rollback, "timeout": timeout_s}
-        return _warnings(self.request("POST", path, query, spec, _login_header(login)))
+        headers = _login_header(login)
+        return _warnings(
+            self.request("POST", path, query, spec, headers, is_repeatable=is_repeatable)
+        )
 
     def remove_service(self, name: str) -> None:
         self.request("DELETE", f"/services/{quote(name, safe='')}")
@@ -171,6 +175,31 @@ class EngineClient(Connection):
             "pushed": 1 if is_pushed else None,
         }
         return self.request("GET", path, query, headers=_login_header(login))
+
+    def distributions(
+        self,
+        images: Mapping[str, bool],
+        login: str,
+        stack: str,
+        *,
+        is_for_run: bool,
+        is_pushed: bool,
+    ) -> dict[str, Json | StackError]:
+        """Return the `distribution` of several images, or its error; the values are `is_built`."""
+        query = {
+            "images": dict(images),
+            "stack": stack or None,
+            "run": 1 if is_for_run else None,
+            "pushed": 1 if is_pushed else None,
+        }
+        shown = self.request("GET", "/stackyard/digests", query, headers=_login_header(login))
+        results: dict[str, Json | StackError] = {}
+        for image, result in shown.items():
+            if result["Status"] == HTTPStatus.OK:
+                results[image] = json.loads(result["Content"])
+            else:
+                results[image] = error_of(result["Status"], result["Content"].encode())
+        return results
 
     def image(self, name: str) -> Json:
         """Return a local image of the manager's engine."""
@@ -272,10 +301,18 @@ class EngineClient(Connection):
         """Create a secret or config; returns its ID."""
         return self.request("POST", f"/{kind}s/create", body=request)["ID"]
 
-    def update_file(self, kind: FileKind, object_id: str, version: int, request: Json) -> None:
+    def update_file(
+        self,
+        kind: FileKind,
+        object_id: str,
+        version: int,
+        request: Json,
+        *,
+        is_repeatable: bool = False,
+    ) -> None:
         """Replace the labels of a secret or config; the server refuses other changes."""
         path = f"/{kind}s/{quote(object_id, safe='')}/update"
-        self.request("POST", path, {"version": version}, request)
+        self.request("POST", path, {"version": version}, request, is_repeatable=is_repeatable)
 
     def remove_file(self, kind: FileKind, object_id: str) -> None:
         """Remove a secret or config that nothing uses."""
@@ -337,7 +374,7 @@ class EngineClient(Connection):
             query["images"] = "true"
         if self.hides_values(stack):
             return None
-        return self._of_stack("POST", stack, "/try", query, request)
+        return self._of_stack("POST", stack, "/try", query, request, changes_nothing=True)
 
     def hides_values(self, stack: str) -> bool:
         """Whether this client's access is read-only, so that it gets placeholders for values."""
@@ -404,11 +441,19 @@ class EngineClient(Connection):
         body: Any = None,
         *,
         is_repeatable: bool = True,
+        changes_nothing: bool = False,
     ) -> Any:
         """Send a request to a route of a stack; a server without such routes raises `NotStackd`."""
         path = f"/stacks/{quote(stack, safe='')}{rest}"
         try:
-            return self.request(method, path, query, body, is_repeatable=is_repeatable)
+            return self.request(
+                method,
+                path,
+                query,
+                body,
+                is_repeatable=is_repeatable,
+                changes_nothing=changes_nothing,
+            )
         except NotFound as error:
             if PAGE_NOT_FOUND not in str(error):
                 raise

@@ -222,15 +222,16 @@ class Connection:
 
         Each call is ended at its first request, so it must do nothing else before that. The request
         may be a change that is repeatable, and the code in the context must then make it too. Any
-        change outdates what was read before it. Reads last until the outermost context ends.
+        change outdates what was read before it.
         """
         requests = [request for call in calls for request in self._first_request_of(call)]
         return self._early.announcing(requests)
 
     def read_ahead(self, *calls: Callable[[], object]) -> None:
-        """Announce further reads for the open context of `reading_ahead`, if there is one."""
-        with self.reading_ahead(*calls):
-            pass
+        """Announce further reads for the outermost context of `reading_ahead`, if one is open."""
+        requests = [request for call in calls for request in self._first_request_of(call)]
+        assert all(request.changes_nothing for request in requests)
+        self._early.announce(requests)
 
     def forget_reads(self) -> None:
         """Have further requests sent, although their responses were read ahead."""
@@ -310,7 +311,7 @@ class Connection:
             if request.is_versioned and self._adopt_offered_version(version, answer.status):
                 (answer,) = self._exchange([request], self._prefix)
         if answer.status >= HTTPStatus.BAD_REQUEST:
-            raise _error(answer.status, answer.data)
+            raise error_of(answer.status, answer.data)
         return _decode(answer.content_type, answer.data)
 
     def stream(
@@ -355,7 +356,7 @@ class Connection:
             opened, response = self._open_response(method, target, headers)
             try:
                 if response.status >= HTTPStatus.BAD_REQUEST:
-                    raise _error(response.status, response.read())
+                    raise error_of(response.status, response.read())
                 opened.settimeout(timeout_s)
                 yield response
             finally:
@@ -439,7 +440,7 @@ class Connection:
             response = exchange(stream, method, target, headers, payload, chunks)
             if response.status >= HTTPStatus.BAD_REQUEST:
                 try:
-                    raise _error(response.status, response.read())
+                    raise error_of(response.status, response.read())
                 finally:
                     stream.close()
         except (HttpError, OSError) as error:
@@ -452,7 +453,7 @@ class Connection:
         Announced reads go with the ping in the newest version, which stackd serves on any engine.
         """
         if not self._prefix:
-            with self._lock, self._early.kept():
+            with self._lock, self._early.announcing([_PING]):
                 self.forget_reads()  # they may be of another server
                 self._keep(list(dict.fromkeys([_PING, *self._early.first_reads()])), _NEWEST_PREFIX)
                 self._result(_PING)
@@ -662,7 +663,8 @@ def _decode(content_type: str, data: bytes) -> Any:
         raise EngineError(HTTPStatus.OK, f"the server sent invalid JSON: {error}") from None
 
 
-def _error(status: int, data: bytes) -> EngineError | Unaccepted:
+def error_of(status: int, data: bytes) -> EngineError | Unaccepted:
+    """Return the error that a response reports."""
     code: ErrorCode = ""
     try:
         body = json.loads(data)

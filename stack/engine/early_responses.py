@@ -50,7 +50,7 @@ class _Changes:
 
 
 class EarlyResponses:
-    """What one connection has announced and got ahead of time; it is empty outside of `kept`."""
+    """What one connection has announced and got ahead of time; it is empty outside of contexts."""
 
     def __init__(self, of_sibling: EarlyResponses | None = None) -> None:
         self._announced: list[Request] = []
@@ -59,30 +59,26 @@ class EarlyResponses:
         self._depth = 0
 
     @contextmanager
-    def kept(self) -> Iterator[None]:
-        """Keep requests and responses until the outermost of these contexts ends."""
+    def announcing(self, requests: Iterable[Request]) -> Iterator[None]:
+        """Announce requests. Those that no outer context has are neither sent nor served later."""
+        requests = list(requests)
+        own = {one for one in requests if one not in self._announced and not self._has(one)}
+        self._announced += requests
         self._depth += 1
         try:
             yield
         finally:
             self._depth -= 1
             if not self._depth:
-                self._announced.clear()
-                self._kept.clear()
+                own = {*self._announced, *self._kept}
+            self._announced = [one for one in self._announced if one not in own]
+            for request in own:
+                self._kept.pop(request, None)
 
-    @contextmanager
-    def announcing(self, requests: Iterable[Request]) -> Iterator[None]:
-        """Announce requests. The changes among them are neither sent nor served afterwards."""
-        requests = list(requests)
-        changes = {request for request in requests if not request.changes_nothing}
-        with self.kept():
-            self._announced += requests
-            try:
-                yield
-            finally:
-                self._announced = [one for one in self._announced if one not in changes]
-                for request in changes:
-                    self._kept.pop(request, None)
+    def announce(self, reads: Iterable[Request]) -> None:
+        """Announce reads for the rest of the outermost context, if one is open."""
+        if self._depth:
+            self._announced += reads
 
     def first_reads(self) -> list[Request]:
         """Return the announced reads that no announced change precedes."""
@@ -93,14 +89,14 @@ class EarlyResponses:
 
         A change that was not announced goes alone, and the announced reads wait for its end.
         """
-        is_announced = request in self._announced
-        is_behind_change = is_announced and request not in self.first_reads()
-        if not is_announced or (self._has(request) and not is_behind_change):
-            return []
         reads = self.first_reads()
-        due = [one for one in reads if not self._has(one)] + self._announced[len(reads) :]
+        rest = self._announced[len(reads) :]
+        self._announced = [one for one in reads if not self._has(one)] + rest
+        if request not in self._announced:
+            return []
+        due = list(dict.fromkeys(self._announced))
         self._announced = []
-        return list(dict.fromkeys(due))
+        return due
 
     def add(self, request: Request, answer: Answer) -> None:
         """Keep the response to a request; give the responses in the order of their requests."""

@@ -165,3 +165,7 @@ def taken_by_local_network(name: str, node: str) -> str:
         "docker compose or by an earlier deployment with driver: bridge: run 'docker compose down' "
         f"(without -v) or 'docker network rm {name}' there, or give this one another name"
     )
+
+
+MAX_LOOKUPS = 16
+"""One request asks for the digests of so many images, as their registries are asked at once."""

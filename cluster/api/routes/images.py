@@ -4,17 +4,23 @@
 queries registries for them. Digests are all that deploy tokens get from the engine.
 """
 
+import asyncio
 import re
 from http import HTTPStatus
 from ipaddress import ip_address
-from typing import NamedTuple
+from typing import Final, NamedTuple
+from urllib.parse import quote
 
 import msgspec
 from aiohttp import web
 
 from cluster.api.context import RequestContext
-from cluster.api.error_response import json_response, raw_json_response
-from cluster.api.passthrough import pass_through
+from cluster.api.error_response import (
+    error_response,
+    json_response,
+    message_response,
+    raw_json_response,
+)
 from cluster.api.query import strict_flag
 from cluster.api.request import ApiRequest
 from cluster.api.routing import NOT_AUDITED, Routes
@@ -23,7 +29,7 @@ from cluster.commands.access.token_scope import denied
 from cluster.commands.images.image_choice import ImageChoice, Purpose
 from cluster.commands.images.image_scope import check_lookup, choice_for, is_open_to
 from cluster.commands.images.private_images import KnownImages, is_image_id
-from cluster.errors import NotFound, NotManager
+from cluster.errors import ClusterError, InvalidArgument, NotFound, NotManager
 from cluster.model.images.image_origin import (
     image_origin,
     origin_source,
@@ -36,12 +42,18 @@ from cluster.model.placement import Platform
 from cluster.model.spec_struct import Json, kept
 from cluster.model.token import DeployToken
 from cluster.runtime.computation import compute
+from cluster.runtime.task_group import TaskGroup
 from cluster.store.state import ClusterState
 from stack.engine_api.built_images import run_name
-from stack.engine_api.well_known import REGISTRY_AUTH_HEADER
+from stack.engine_api.well_known import MAX_LOOKUPS, REGISTRY_AUTH_HEADER
 
 ROUTES = Routes()
 TOKEN_ROUTES = Routes()
+
+_IMAGE_NAME: Final = re.compile(r"[\w\[][\w.:\[\]-]*(/\w[\w.:-]*)*(@[\w:]+)?", re.ASCII)
+
+_LOOKUP_S: Final = 50.0
+"""A silent registry must not delay the other images beyond the minute that the client waits."""
 
 
 # It does more than read: the engine calls the registry that the request names.
@@ -59,11 +71,50 @@ async def digest(api: RequestContext, request: ApiRequest) -> web.StreamResponse
         PermissionDenied: for a deploy token: it may not look the pushed image up, or the
             registry is an address of the node itself or of its link.
     """
-    image = request.parameters["image"]
+    is_built = strict_flag(request.query, "built")
+    return await _look_up(api, request, request.parameters["image"], is_built=is_built)
+
+
+@ROUTES.add("GET", "/stackyard/digests", owner="node", audit=NOT_AUDITED, tokens="engine")
+async def digests(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Look several images up side by side, as registries are slow.
+
+    ``images`` is a JSON object that says of each image whether it is ``built``. The response has
+    the Status and the Content that `digest` would send for each. The rest is as for `digest`.
+    """
+    with InvalidArgument.wraps("images", msgspec.DecodeError):
+        images = msgspec.json.decode(request.query.get("images", ""), type=dict[str, bool])
+    if len(images) > MAX_LOOKUPS:
+        raise InvalidArgument(f"images: {len(images)} exceed the limit of {MAX_LOOKUPS}")
+    results: Json = {}
+
+    async def look_up(image: str) -> None:
+        try:
+            if not _IMAGE_NAME.fullmatch(image):  # it becomes a part of a path of the engine
+                raise InvalidArgument("invalid reference format")
+            async with asyncio.timeout(_LOOKUP_S):
+                response = await _look_up(api, request, image, is_built=images[image])
+        except ClusterError as error:
+            response = error_response(error)
+        except TimeoutError:
+            text = f"no response within {_LOOKUP_S:g} s"
+            response = message_response(HTTPStatus.GATEWAY_TIMEOUT, text)
+        assert isinstance(response.body, bytes)
+        results[image] = {"Status": response.status, "Content": response.body.decode()}
+
+    async with TaskGroup() as group:
+        for image in images:
+            group.create_task(look_up(image))
+    return json_response(results)
+
+
+async def _look_up(
+    api: RequestContext, request: ApiRequest, image: str, *, is_built: bool
+) -> web.Response:
     token = api.caller.token
     purpose = Purpose(
         stack=request.query.get("stack", ""),
-        is_built=strict_flag(request.query, "built"),
+        is_built=is_built,
         is_run=strict_flag(request.query, "run"),
     )
     if (choice := _chosen_image(api, image, purpose)) is not None:
@@ -75,10 +126,8 @@ async def digest(api: RequestContext, request: ApiRequest) -> web.StreamResponse
         check_registry(token, api.state, image)
         return await ask_registry(api, image, login)
     tokens = sorted({one.token for one in _pushed_under_name(api, image) if one.token})
-    if not tokens:
-        return await pass_through(api.engine, request)
     answer = await ask_registry(api, image, login)
-    if answer.status == HTTPStatus.OK or not isinstance(answer.body, bytes):
+    if not tokens or answer.status == HTTPStatus.OK or not isinstance(answer.body, bytes):
         return answer
     reason = msgspec.json.decode(answer.body).get("message", "")
     hint = (
@@ -128,7 +177,7 @@ async def newest_image(
 
 async def ask_registry(api: RequestContext, image: str, login: str) -> web.Response:
     """Let the local engine ask the registry of an image for its digest."""
-    path = await api.engine.path_for(f"/distribution/{image}/json")
+    path = await api.engine.path_for(f"/distribution/{quote(image, safe='/:@')}/json")
     headers = {REGISTRY_AUTH_HEADER: login} if login else {}
     async with api.engine.stream("GET", path, headers=headers) as answer:
         return raw_json_response(await answer.read(), status=answer.status)

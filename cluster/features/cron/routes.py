@@ -26,6 +26,7 @@ from stack.engine_api.well_known import REGISTRY_AUTH_HEADER
 
 ROUTES = Routes()
 _PULL_WAIT_S: Final = 5.0  # pulls go on after it, and the next request waits for the same ones
+_PULL_START_S: Final = 0.1  # with ``wait=false``: the orders reach the nodes in this time
 _NODES_PER_USED_NODE: Final = 3  # with more fitting nodes than this, most will get no task
 
 
@@ -66,7 +67,8 @@ async def pull_images(api: RequestContext, request: ApiRequest) -> web.StreamRes
         nodes = {}
     orders = dict.fromkeys(nodes, ImagesOrder(id=api.new_id(), pull=images, auth=auth))
     queries = api.node.leading_part(Dispatcher).queries
-    done = await queries.run(orders, ImagesReport, timeout_s=_PULL_WAIT_S)
+    wait_s = _PULL_START_S if request.query.get("wait") == "false" else _PULL_WAIT_S
+    done = await queries.run(orders, ImagesReport, timeout_s=wait_s)
     pending = [name for node_id, name in nodes.items() if node_id not in done]
     errors = {
         nodes[node_id]: response.content.error

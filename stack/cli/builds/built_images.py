@@ -16,8 +16,8 @@ from stack.deploy.images.image_digests import (
     Distribution,
     buildable_in,
     hides_registry,
-    registry_lookup,
 )
+from stack.deploy.images.registry_lookup import RegistryLookup
 from stack.engine.client import EngineClient
 from stack.engine.local_engine import LocalEngine
 from stack.engine_api.built_images import run_name
@@ -42,7 +42,7 @@ def pushable_images(
         client = connect()
         check_server(client, images)
         buildable = buildable_in(loaded.root, stack)
-        lookup = registry_lookup(client, stack)
+        lookup = RegistryLookup(client, stack)
         hiding = [name for name in images if hides_registry(name, buildable, lookup)]
     except StackError as error:
         warning = (

@@ -6,13 +6,19 @@
 
 import functools
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack
 
 import click
 from msgspec.structs import replace
 
 from stack.check.refusals import misnamed_images
 from stack.cli.deployments.preflight import Preflight
-from stack.cli.projects.deployable import apply_rules, deployable, stack_with_secrets
+from stack.cli.projects.deployable import (
+    apply_rules,
+    deployable,
+    reading_project,
+    stack_with_secrets,
+)
 from stack.cli.stacks.anonymous_data import Renewal, check_recreated, renew_option
 from stack.compose.path_choices import PathChoices
 from stack.console.build_node import build_on_option
@@ -201,7 +207,7 @@ def deploy(  # noqa: PLR0913, PLR0915 (one for each group of options)
         choices=path_choices,
         preview=preview,
     )
-    with output.showing_errors(), KeptPreview() as kept:
+    with output.showing_errors(), KeptPreview() as kept, ExitStack() as contexts:
         if stack_options.atomic:
             _check_times(waiting)
         _check_exclusions(builds=builds, no_build=no_build, renew=renew, has_plan=bool(plan_path))
@@ -229,9 +235,10 @@ def deploy(  # noqa: PLR0913, PLR0915 (one for each group of options)
         images = replace(images, data_from=data_from)
         before_build = functools.partial(_before_build, preflight, kept, data_from)
         judge = None  # set if the managers' rules are applied only once something changes
+        loaded = load_project(project, stack, builds=bool(builds or build_only))
+        client = connect()
+        contexts.enter_context(reading_project(client, loaded))
         if builds or build_only:
-            client = connect()
-            loaded = load_project(project, stack, builds=True)
             wanted = built_stack(
                 client,
                 loaded,
@@ -242,17 +249,14 @@ def deploy(  # noqa: PLR0913, PLR0915 (one for each group of options)
                 judge=before_build,
             )
         elif dry_run or project.strict or preview is not None:  # a mistake begins no preview
-            loaded = load_project(project, stack)
             wanted = deployable(loaded, connect, strict=project.strict)
         else:  # the rules take time to load, and a stack that does not change needs none
-            loaded = load_project(project, stack)
             wanted = stack_with_secrets(loaded, connect, strict=False)
             report(wanted.notes, strict=False)
             judge = functools.cache(lambda: apply_rules(wanted, connect))
             if any(misnamed_images(loaded.root)):  # the comparison asks about images
                 judge()
         wanted = adapt(wanted)
-        client = connect()
         renewal = _renewal(client, wanted, names, output, waiting.timeout_s) if renew else None
         if dry_run:
             preflight.before_build(client, wanted)

@@ -8,7 +8,7 @@ import click
 import msgspec
 
 from stack.cli.builds.build import built_stack
-from stack.cli.projects.deployable import deployable
+from stack.cli.projects.deployable import deployable, reading_project
 from stack.console.build_node import build_on_option
 from stack.console.command_context import api_client, print_warnings
 from stack.console.consent import accept_option, protect_data_option
@@ -25,7 +25,7 @@ from stack.deploy.planning.plan import ObservedStack, make_plan
 from stack.deploy.planning.plan_file import plan_file
 from stack.deploy.planning.running_compose import running_projects
 from stack.deploy.planning.stack_reader import read_stack
-from stack.deploy.trial import foreseen, try_stack, try_steps
+from stack.deploy.trial import announce_comparison, foreseen, try_stack, try_steps
 from stack.engine.client import EngineClient
 from stack.engine.payloads import node_name
 from stack.help_layout import SectionedCommand
@@ -96,18 +96,18 @@ def diff(  # noqa: PLR0913 (one for each group of options)
     project = msgspec.structs.replace(project, preview=preview)
     connect = functools.cache(lambda: api_client(ctx))
     check_new_stack(stack, connect, project, is_dry=True)
-    if builds or build_only:
-        judge = functools.partial(try_stack, beside_compose=True)
-        building = msgspec.structs.replace(images, build_only=build_only)
-        client = connect()
-        loaded = load_project(project, stack, builds=True)
-        wanted = built_stack(
-            client, loaded, building, strict=project.strict, is_dry=True, judge=judge
-        )
-    else:
-        loaded = load_project(project, stack)
-        wanted = deployable(loaded, connect, strict=project.strict)
-    return show_differences(connect(), wanted, images, prune=prune, out=out, form=form)
+    loaded = load_project(project, stack, builds=bool(builds or build_only))
+    client = connect()
+    with reading_project(client, loaded):
+        if builds or build_only:
+            judge = functools.partial(try_stack, beside_compose=True)
+            building = msgspec.structs.replace(images, build_only=build_only)
+            wanted = built_stack(
+                client, loaded, building, strict=project.strict, is_dry=True, judge=judge
+            )
+        else:
+            wanted = deployable(loaded, connect, strict=project.strict)
+        return show_differences(client, wanted, images, prune=prune, out=out, form=form)
 
 
 def show_differences(
@@ -129,12 +129,16 @@ def show_differences(
         EngineError: with `is_tried`, the deploy token may not run one of the images.
         UsageError: `out` cannot be written.
     """
+    images = msgspec.structs.replace(images, is_dry=not out)
+    pinning = StackPinning(images, client)
+    read_tasks = functools.partial(client.tasks, {"label": stack_label(wanted.name)})
+    announce_comparison(client, wanted, pinning.expect)
+    client.read_ahead(read_tasks, client.nodes)
     observed = read_stack(client, wanted, is_dry=not out, beside_compose=True)
     _check_comparable(client, wanted.name, observed)
-    images = msgspec.structs.replace(images, is_dry=not out)
-    pinned = StackPinning(images, client).pinned(wanted, observed)
+    pinned = pinning.pinned(wanted, observed)
     check_take_overs(client, wanted)
-    tasks = client.tasks({"label": stack_label(wanted.name)})
+    tasks = read_tasks()
     names = {node["ID"]: node_name(node) for node in client.nodes()}
     all_steps = make_plan(pinned, observed, prune=True)
     changes = tuple(changes_of(all_steps, observed, tasks, names, prune=prune))

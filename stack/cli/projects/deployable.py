@@ -18,6 +18,7 @@ from stack.console.project import report
 from stack.console.terminal import show_progress
 from stack.deploy.inputs.project_stack import ProjectStack
 from stack.deploy.planning.plan import in_order
+from stack.deploy.planning.stack_reader import first_reads
 from stack.deploy.preview_memory import with_memory_limits
 from stack.deploy.previews import check_kind
 from stack.deploy.secrets.secret_values import with_secret_values
@@ -25,8 +26,19 @@ from stack.engine.client import EngineClient
 from stack.errors import ComposeError, StackError
 from stack.translate.object_names import scoped
 from stack.translate.stack_spec import PathTable, StackSpec
-lazy from stack.cli.projects.project_paths import check_linked_files, stack_with_paths
+lazy from stack.cli.projects.project_paths import check_linked_files, fact_reads, stack_with_paths
 lazy from stack.cli.projects.twins import check_no_twin  # only new stacks need it
+
+
+def reading_project(
+    client: EngineClient, loaded: Loaded
+) -> contextlib.AbstractContextManager[None]:
+    """Return a context in which a project's first questions to the cluster share a round trip."""
+    name = loaded.compose.name
+    reads = first_reads(client, name)
+    if loaded.compose.mounts_own_paths:
+        reads += fact_reads(client, name)
+    return client.reading_ahead(*reads)
 
 
 def deployable(loaded: Loaded, connect: Callable[[], EngineClient], *, strict: bool) -> StackSpec:

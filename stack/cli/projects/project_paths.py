@@ -13,7 +13,7 @@ import functools
 import os
 import time
 import zlib
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from http import HTTPStatus
 
 import msgspec
@@ -25,6 +25,7 @@ from stack.compose.tree import fail
 from stack.compose.types import Compose
 from stack.console.project import report
 from stack.console.terminal import one_line, say
+from stack.deploy.planning.stack_reader import read_services, secrets_with_checksums
 from stack.engine.client import EngineClient
 from stack.engine.own_node import own_node
 from stack.engine_api.file_comparison import Comparison
@@ -155,10 +156,19 @@ def _table(layout: Layout) -> PathTable:
     return PathTable(stored=layout.facts.records, before=before, after=new_records(layout))
 
 
+def fact_reads(client: EngineClient, stack: str) -> list[Callable[[], object]]:
+    """Return the reads that most decisions about paths need, for `EngineClient.reading_ahead`."""
+    return [
+        functools.partial(read_services, client, stack),
+        client.volumes,
+        functools.partial(secrets_with_checksums, client, stack),
+    ]
+
+
 def _facts(client: EngineClient, stack: str) -> Facts:
     """Ask the cluster about the stack's services, its volumes, and the secrets that fill them."""
     label = stack_label(stack)
-    services = client.services({"label": label})
+    services = list(read_services(client, stack).services.values())
     volumes = client.volumes()
     facts = facts_of(stack, services, volumes)
     unheld = {one.source for one in facts.binds if not one.held_on} - facts.homes.keys()
@@ -166,9 +176,7 @@ def _facts(client: EngineClient, stack: str) -> Facts:
         facts = facts_of(stack, services, volumes, client.tasks({"label": label}))
     if not any(one.secret for one in facts.fills):
         return facts
-    secrets = client.request(
-        "GET", "/secrets", {"filters": {"label": {label: True}}, "checksums": 1}
-    )
+    secrets = secrets_with_checksums(client, stack)
     by_name = {one["Spec"]["Name"]: one for one in secrets}
     running = {one.secret for one in facts.fills} & by_name.keys()
     lost = (name for name in running if _lacks_packs(client, by_name[name]["Spec"]["Labels"]))

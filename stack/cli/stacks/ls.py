@@ -2,6 +2,7 @@
 
 import re
 from collections import defaultdict
+from functools import partial
 
 import click
 
@@ -33,7 +34,7 @@ lazy from stack.console.output.listings import (
     show_schedules,
     show_tasks,
 )
-lazy from stack.console.service_names import find_service
+lazy from stack.console.service_names import find_service, service_called
 lazy from stack.deploy.waiting.schedule_status import is_scheduled
 
 _MOST_NAMES = 3
@@ -58,9 +59,12 @@ def ls(client: EngineClient, *, wanted: Wanted, listing: Listing) -> None:
     The value of --filter name= is a regular expression that matches any part of a name.
     """
     patterns = _name_patterns(wanted)
-    previews = client.previews()
+    read_services = partial(client.services, {"label": NAMESPACE_LABEL}, status=True)
+    with client.reading_ahead(client.previews, read_services):
+        previews = client.previews()
+        all_services = read_services()
     stacks: defaultdict[str, list[Service]] = defaultdict(list, {name: [] for name in previews})
-    for service in client.services({"label": NAMESPACE_LABEL}, status=True):
+    for service in all_services:
         stacks[str(service["Spec"]["Labels"][NAMESPACE_LABEL])].append(service)
     rows = [
         {"Name": name, "Services": str(len(stacks[name])), "Health": _health(name, stacks[name])}
@@ -213,8 +217,15 @@ def ps(
     """
     states = checked_states([*status, *wanted.get("status", ())])
     wanted = {key: values for key, values in wanted.items() if key != "status"}
+    click.get_current_context().with_resource(client.reading_ahead(client.services, client.nodes))
+    client.read_ahead(*(partial(client.stack_services, name) for name in names))
+    if len(names) == 1 and not wanted:  # most often it names a stack
+        client.read_ahead(partial(client.tasks, {"label": stack_label(names[0])}))
     stack, short_names = stack_and_services(client, names)
-    named = [find_service(client, name) for name in short_names]
+    named = [
+        service_called(client.services(), name, in_any_stack=False) or find_service(client, name)
+        for name in short_names
+    ]
     if named:
         wanted = within(wanted, "service", *(one["ID"] for one in named))
     tasks = client.tasks(within(of_tasks(client, wanted), "label", stack_label(stack)))

@@ -1,7 +1,8 @@
 """``stack status`` and ``stack unlock``: show how a stack runs, and release its deployment lock."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import partial
 
 import click
 import msgspec
@@ -40,9 +41,19 @@ def status(client: EngineClient, stack: str, *, listing: Listing) -> None:
     current deployment and who started it. In JSON and templates, each service's fields revision,
     rollout and lease describe the deployment, and paths lists the paths that it mounts, if any.
     """
+    read_services = partial(
+        client.services, {"label": stack_label(stack)}, status=True, conditions=True
+    )
+    reads: list[Callable[[], object]] = [
+        partial(client.stack, stack),
+        read_services,
+        client.volumes,
+    ]
+    reads.append(client.proxy if listing.form == "table" else partial(client.stack_history, stack))
+    click.get_current_context().with_resource(client.reading_ahead(*reads))
     state = deployment_status.stack_state(client, stack)
     note = deployment_status.describe_rollout(state)
-    services = client.services({"label": stack_label(stack)}, status=True, conditions=True)
+    services = read_services()
     services.sort(key=lambda service: service["Spec"]["Name"])
     if not all("Condition" in service for service in services):
         raise StackError(CANNOT_JUDGE)

@@ -13,6 +13,7 @@ from stack.deploy.stopping.service_stops import change_service
 from stack.deploy.waiting.converge import Notify, converge, mark_now
 from stack.deploy.waiting.task_status import has_ended
 from stack.engine.client import EngineClient
+from stack.engine.payloads import Task
 from stack.engine_api.first_starts import incomplete_data
 from stack.engine_api.losses import Loss, accept_options
 from stack.engine_api.stopping import restart_spec
@@ -28,11 +29,16 @@ def incomplete_databases(
     if wanted.preview_lifetime_s or not service_ids:
         return []
     found = []
-    for task in client.tasks({"label": stack_label(wanted.name), "desired-state": "running"}):
+    for task in wanted_tasks(client, wanted.name):
         if task.get("ServiceID") in service_ids and not has_ended(task):
             losses = incomplete_data(wanted.name, task["Status"].get("IncompleteData", {}))
             found += [(task["ServiceID"], loss) for loss in losses]
     return found
+
+
+def wanted_tasks(client: EngineClient, stack: str) -> list[Task]:
+    """Return the tasks of a stack that are to run."""
+    return client.tasks({"label": stack_label(stack), "desired-state": "running"})
 
 
 def settle_incomplete_databases(

@@ -11,11 +11,9 @@ This module matches text of registries and the Docker Engine.
 """
 
 import functools
-import threading
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from copy import deepcopy
-from typing import Literal
+from typing import Literal, NamedTuple
 
 import msgspec
 
@@ -27,15 +25,13 @@ from stack.engine.payloads import Json
 from stack.engine_api.built_images import Remark
 from stack.engine_api.login_advice import login_advice
 from stack.engine_api.well_known import IMAGE_LABEL
-from stack.errors import EngineError, EngineUnreachable, StackError
+from stack.errors import EngineError, StackError
 from stack.translate.object_names import full_image, pinned_image
 from stack.translate.stack_spec import StackSpec
 
 ResolveImage = Literal["always", "changed", "never"]
 
 _CONTAINERD_STORE = ["driver-type", "io.containerd.snapshotter.v1"]
-_PARALLEL_LOOKUPS = 8
-_SSH_SESSION_S = 0.2  # about what further connections take to open
 _NO_SUCH_IMAGE = ("manifest unknown", "name unknown", ": not found")
 _BUILDING_POLICIES = ("never", "build")  # with these, a registry's image is not wanted
 
@@ -114,7 +110,7 @@ def resolve_images(
         resolve: "always" queries the registry for every image, "changed" only if the service is
             new or had another image, "never" for none.
         logins: encoded registry logins by service name.
-        lookup: queries a registry; called in threads.
+        lookup: queries a registry.
         local: looks in the manager's engine; called if the registry returns no digest.
         built: the images that the project can build, by their full names.
         spared: by service name, what takes the place of a lookup. With None, the tag is sent, and
@@ -127,8 +123,7 @@ def resolve_images(
         if needs_lookup(spec, observed, resolve) and spec["Name"] not in spared
     }
     distinct = tuple(dict.fromkeys(queries.values()))
-    with ThreadPoolExecutor(_PARALLEL_LOOKUPS) as pool:
-        results = dict(zip(distinct, pool.map(lambda one: lookup(*one), distinct), strict=True))
+    results = {query: lookup(*query) for query in distinct}
     warnings: list[str] = []
     refused: list[str] = []
     unbuilt = _always_built(services, built) if resolve != "never" else {}
@@ -201,61 +196,6 @@ def hides_registry(image: str, built: Mapping[str, Buildable], lookup: Lookup) -
     return not _may_push(image, build, found)
 
 
-def registry_lookup(
-    client: EngineClient,
-    stack: str,
-    built: Collection[str] = (),
-    *,
-    is_for_run: bool = False,
-    is_pushed: bool = False,
-) -> Lookup:
-    """Return a lookup for a stack, which opens another connection if that of `client` is busy.
-
-    `built` are the full names of the images that the stack's files can build. With `is_pushed` it
-    finds only images that were pushed to the cluster.
-    """
-    turn = threading.Lock()
-
-    def lookup(image: str, login: str) -> LookupResult:
-        has_turn = turn.acquire(timeout=_SSH_SESSION_S if client.endpoint.scheme == "ssh" else 0)
-        try:
-            with client.another() as other:
-                result = (client if has_turn else other).distribution(
-                    image,
-                    login,
-                    stack,
-                    is_built=full_image(image) in built,
-                    is_for_run=is_for_run,
-                    is_pushed=is_pushed,
-                )
-            digest = result["Descriptor"]["digest"]
-        except StackError as error:
-            is_late = isinstance(error.__context__, TimeoutError)
-            if isinstance(error, EngineUnreachable) and not is_late:  # not the registry's fault
-                raise
-            return error
-        except KeyError, TypeError:
-            return StackError("the response has no digest")
-        finally:
-            if has_turn:
-                turn.release()
-        platforms = tuple(
-            {"Architecture": known.get("architecture", ""), "OS": known.get("os", "")}
-            for known in result.get("Platforms") or ()
-        )
-        known = tuple(one for one in platforms if one["Architecture"])
-        return Distribution(
-            digest,
-            known,
-            is_pushed=bool(result.get("IsPushed")),
-            keeps_running=bool(result.get("KeepsRunning")),
-            remark=result.get("Remark", ""),
-            other_stack=result.get("OtherStack", ""),
-        )
-
-    return lookup
-
-
 def engine_lookup(client: EngineClient) -> Local:
     """Return a lookup in the engine of the manager of `client`, which asks once for each image."""
     info = functools.cache(client.info)
@@ -282,30 +222,46 @@ Pusher = Callable[[str], str]
 """Returns who has pushed the image with a digest, "" if nobody has."""
 
 
-def new_origins(
-    stack: str, wanted: Iterable[Json], pinned: Iterable[Json], observed: ObservedStack, who: Pusher
-) -> Iterator[str]:
-    """Yield a line for each service whose new image has another origin than its running image.
+class DigestChange(NamedTuple):
+    """A service that gets another digest for its image; `former` is "" if it has none."""
 
-    The origin is the user who pushed the image, or else its registry. `pinned` are the `wanted`
-    specs with digests. Services whose files name a digest are skipped.
+    service: str
+    image: str
+    new: str
+    former: str
+
+
+def changed_digests(
+    wanted: Iterable[Json], pinned: Iterable[Json], observed: ObservedStack
+) -> Iterator[DigestChange]:
+    """Yield the changes by `pinned`, which are the `wanted` specs with digests.
+
+    Services whose files name a digest are skipped.
     """
     for described, spec in zip(wanted, pinned, strict=True):
         image = image_of(described)
         digest = image_of(spec).partition("@")[2]
         current = observed.services.get(spec["Name"])
         former = image_of(current["Spec"]).partition("@")[2] if current else ""
-        if "@" in image or digest in {"", former}:
-            continue
-        pusher = who(digest)
-        former_pusher = who(former) if former else ""
+        if "@" not in image and digest not in {"", former}:
+            yield DigestChange(spec["Name"], image, digest, former)
+
+
+def new_origins(stack: str, changes: Iterable[DigestChange], who: Pusher) -> Iterator[str]:
+    """Yield a line for each service whose new image has another origin than its running image.
+
+    The origin is the user who pushed the image, or else its registry.
+    """
+    for change in changes:
+        pusher = who(change.new)
+        former_pusher = who(change.former) if change.former else ""
         if pusher == former_pusher:
             continue
         if pusher:
             origin = f"pushed by {pusher}"
         else:
             origin = f"from its registry, no longer pushed by {former_pusher}"
-        yield f"{spec['Name'].removeprefix(f'{stack}_')}: image {image}, {origin}"
+        yield f"{change.service.removeprefix(f'{stack}_')}: image {change.image}, {origin}"
 
 
 def pusher_lookup(client: EngineClient) -> Pusher:

@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Iterable, Mapping
-from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from itertools import compress
 
 from stack.deploy.events import WarningEvent
@@ -18,7 +18,6 @@ from stack.engine_api.well_known import REGISTRY_AUTH_HEADER
 from stack.errors import StackError
 
 _LONGEST_WAIT_S = 60.0  # a node that is slower must not hold up the others; its pull goes on
-_PARALLEL_REQUESTS = 8  # each takes a connection of its own
 
 
 def pull_new_images(
@@ -29,29 +28,34 @@ def pull_new_images(
     Waits for a limited time. Errors are ignored, as the tasks report them later.
     """
 
-    def is_pending(step: Step) -> bool:
+    def is_pending(step: Step, *, waits: bool) -> bool:
         """Start or poll the pull of a service's new image; return whether to wait for it."""
         path = f"/stackyard/services/{step.object_id}/pull"
-        image = image_of(step.request)
-        if "@" not in image or image == image_of(step.current["Spec"]):
-            return False
+        query = {"image": image_of(step.request), "wait": None if waits else "false"}
         headers = {REGISTRY_AUTH_HEADER: logins.get(step.name, "")}
         try:
-            with client.another() as own:
-                answer = own.request(
-                    "POST", path, {"image": image}, headers=headers, is_repeatable=True
-                )
+            answer = client.request("POST", path, query, headers=headers, changes_nothing=True)
         except StackError:
             return False
         return bool(answer["Pending"]) and not answer["Errors"]
 
-    left = [step for step in steps if (step.kind, step.action) == ("service", "update")]
+    left = list(filter(_has_new_digest, steps))
     until_s = time.monotonic() + min(timeout_s, _LONGEST_WAIT_S)
-    with ThreadPoolExecutor(_PARALLEL_REQUESTS) as pool:
-        while left and time.monotonic() < until_s:
-            left = list(compress(left, pool.map(is_pending, left)))
-            if left:
-                time.sleep(INTERVAL_S)
+    while left and time.monotonic() < until_s:
+        client.forget_reads()
+        # The leader takes the requests in turn, so only the last one may wait for its pull.
+        calls = [partial(is_pending, step, waits=step is left[-1]) for step in left]
+        with client.reading_ahead(*calls):
+            left = list(compress(left, [call() for call in calls]))
+        if left:
+            time.sleep(INTERVAL_S)
+
+
+def _has_new_digest(step: Step) -> bool:
+    if (step.kind, step.action) != ("service", "update"):
+        return False
+    image = image_of(step.request)
+    return "@" in image and image != image_of(step.current["Spec"])
 
 
 def pull_job_images(client: EngineClient, stack: str, waiting: WaitOptions, notify: Notify) -> None:

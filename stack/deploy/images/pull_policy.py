@@ -17,13 +17,13 @@ from stack.deploy.images.database_images import DatabaseImages
 from stack.deploy.images.image_digests import (
     Distribution,
     Local,
-    Lookup,
     LookupResult,
     buildable_images,
     image_of,
     platforms_of,
     short_name,
 )
+from stack.deploy.images.registry_lookup import RegistryLookup
 from stack.deploy.planning.plan import ObservedStack
 from stack.deploy.planning.step_images import step_specs
 from stack.engine.payloads import Json, Service
@@ -53,8 +53,8 @@ class SparingLookup(NamedTuple):
     """A lookup that asks a registry only for missing images, or with "never" not at all."""
 
     pull: Pull
-    pushed: Lookup  # asks no registry
-    anywhere: Lookup
+    pushed: RegistryLookup  # asks no registry
+    anywhere: RegistryLookup
     observed: ObservedStack
     local: Local
     of_data: OfData
@@ -66,9 +66,15 @@ class SparingLookup(NamedTuple):
             return found
         if known := self._known(image, ""):
             return known
-        if self.pull == "missing" and not self._is_loaded(image):
+        if self.asks_registry(image):
             return self.anywhere(image, login)
         return StackError(f"it was not asked because of --pull {self.pull}")
+
+    def asks_registry(self, image: str) -> bool:
+        """Whether `find` needs the registry of an image."""
+        if self.pull != "missing" or self._of_cluster(image) or self._known(image, ""):
+            return False
+        return not self._is_loaded(image)
 
     def by_policy(
         self, specs: Iterable[Json], policies: Mapping[str, str], now_s: Callable[[], float]

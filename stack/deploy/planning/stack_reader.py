@@ -1,9 +1,10 @@
 """Reads the objects of a stack from the cluster, and the external ones that it uses."""
 
 import contextlib
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
+from functools import partial
 from http import HTTPStatus
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -32,6 +33,8 @@ from stack.errors import EngineError, NotConverged, NotFound, StackError
 from stack.translate.declared_networks import changed_policies
 from stack.translate.object_names import is_predefined, stack_label
 from stack.translate.stack_spec import StackSpec
+
+_FILE_KINDS: Final[tuple[FileKind, ...]] = ("secret", "config")
 
 
 class _Unusable(NamedTuple):
@@ -73,8 +76,57 @@ def read_stack(
             secret or config does not exist.
         EngineError: the API refused, for example because the node is not a manager.
     """
+    with client.reading_ahead(*stack_reads(client, wanted)):
+        return _read(client, wanted, is_dry=is_dry, beside_compose=beside_compose)
+
+
+def first_reads(client: EngineClient, stack: str) -> list[Callable[[], object]]:
+    """Return the reads that need only a stack's name, and decide which others are needed."""
+    return [
+        partial(client.stack, stack),
+        partial(read_services, client, stack),
+        partial(client.stack_images, stack),
+    ]
+
+
+def stack_reads(client: EngineClient, wanted: StackSpec) -> list[Callable[[], object]]:
+    """Return the calls that `read_stack` may make, for `EngineClient.reading_ahead`."""
+    reads: list[Callable[[], object]] = [
+        partial(read_services, client, wanted.name),
+        partial(_volumes, client, wanted),
+        partial(client.networks, {"label": stack_label(wanted.name)}),
+    ]
+    if wanted.networks:
+        reads.append(client.networks)
+    external = _used_among(wanted.external_networks, "network", wanted)
+    reads += (partial(client.network, name) for name in external)
+    reads += (partial(client.network, name, scope="swarm") for name in sorted(_predefined(wanted)))
+    for kind in _FILE_KINDS:
+        reads.append(partial(_labelled_files, kind, client, wanted))
+        names = (*_external_files(kind, wanted), *_own_files(kind, wanted))
+        reads += (partial(client.file, kind, name) for name in names)
+    return reads
+
+
+def read_services(client: EngineClient, stack: str) -> ObservedStack:
+    """Read only the services of a stack."""
+    services = client.services({"label": stack_label(stack)}, status=True, conditions=True)
+    by_name = {service["Spec"]["Name"]: service for service in services}
+    return ObservedStack(services=by_name, network_ids={})
+
+
+def secrets_with_checksums(client: EngineClient, stack: str) -> list[Named]:
+    """List a stack's secrets; those that hold the project's paths have their checksums."""
+    query = {"filters": {"label": {stack_label(stack): True}}, "checksums": 1}
+    return list(client.request("GET", "/secrets", query))
+
+
+def _read(
+    client: EngineClient, wanted: StackSpec, *, is_dry: bool, beside_compose: bool
+) -> ObservedStack:
     label = stack_label(wanted.name)
-    services = client.services({"label": label}, status=True, conditions=True)
+    by_name = read_services(client, wanted.name).services
+    services = list(by_name.values())
     _refuse_other_storage(wanted, services)
     volumes = _volumes(client, wanted)
     own = {request["Name"] for request in wanted.networks}
@@ -108,7 +160,7 @@ def read_stack(
             ids[name] = known["Id"]
     conditions = {service["ID"]: service.get("Condition", {}) for service in services}
     return ObservedStack(
-        services={service["Spec"]["Name"]: service for service in services},
+        services=by_name,
         network_ids=ids,
         secrets=secrets,
         configs=configs,
@@ -229,15 +281,8 @@ def _files(
     kind: FileKind, client: EngineClient, wanted: StackSpec, unusable: list[_Unusable]
 ) -> dict[str, Named]:
     """Read secrets or configs: the stack's, others with a name that it wants, and external ones."""
-    label = stack_label(wanted.name)
-    if kind == "secret" and any(archived_paths(one["Labels"]) for one in wanted.secrets):
-        query = {"filters": {"label": {label: True}}, "checksums": 1}
-        listed: list[Named] = client.request("GET", "/secrets", query)
-    else:
-        listed = client.files(kind, {"label": label})
-    found = {item["Spec"]["Name"]: item for item in listed}
-    external = wanted.external_secrets if kind == "secret" else wanted.external_configs
-    for name in _used_among(external, kind, wanted):
+    found = {item["Spec"]["Name"]: item for item in _labelled_files(kind, client, wanted)}
+    for name in _external_files(kind, wanted):
         with _collecting_unusable(unusable, kind, name):
             try:
                 found[name] = client.file(kind, name)
@@ -245,14 +290,29 @@ def _files(
                 raise MissingObject(
                     f"{kind} {name} is declared external and does not exist: create it"
                 ) from None
-    for request in wanted.secrets if kind == "secret" else wanted.configs:
-        if request["Name"] in found:
+    for name in _own_files(kind, wanted):
+        if name in found:
             continue
-        with _collecting_unusable(unusable, kind, request["Name"]), contextlib.suppress(NotFound):
-            current = client.file(kind, request["Name"])
-            if current["Spec"]["Name"] == request["Name"]:  # not found by a prefix of its ID
-                found[request["Name"]] = current
+        with _collecting_unusable(unusable, kind, name), contextlib.suppress(NotFound):
+            current = client.file(kind, name)
+            if current["Spec"]["Name"] == name:  # not found by a prefix of its ID
+                found[name] = current
     return found
+
+
+def _labelled_files(kind: FileKind, client: EngineClient, wanted: StackSpec) -> list[Named]:
+    if kind == "secret" and any(archived_paths(one["Labels"]) for one in wanted.secrets):
+        return secrets_with_checksums(client, wanted.name)
+    return client.files(kind, {"label": stack_label(wanted.name)})
+
+
+def _external_files(kind: FileKind, wanted: StackSpec) -> list[str]:
+    external = wanted.external_secrets if kind == "secret" else wanted.external_configs
+    return _used_among(external, kind, wanted)
+
+
+def _own_files(kind: FileKind, wanted: StackSpec) -> list[str]:
+    return [request["Name"] for request in (wanted.secrets if kind == "secret" else wanted.configs)]
 
 
 def _used_among(names: Iterable[str], kind: str, wanted: StackSpec) -> list[str]:

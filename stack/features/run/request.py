@@ -20,10 +20,10 @@ from stack.deploy.images.image_digests import (
     Distribution,
     image_of,
     pusher_lookup,
-    registry_lookup,
     with_digest,
 )
 from stack.deploy.images.pull_policy import Pull
+from stack.deploy.images.registry_lookup import RegistryLookup
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Service
 from stack.engine_api.extensions import dependencies_of
@@ -167,7 +167,7 @@ def _newer_image(client: EngineClient, spec: Json) -> Distribution | None:
     is_pinned_by_user = "@" in labels.get(IMAGE_LABEL, "")
     if not digest or is_pinned_by_user or not pusher_lookup(client)(digest):
         return None
-    found = registry_lookup(client, labels.get(NAMESPACE_LABEL, ""))(image, "")
+    found = RegistryLookup(client, labels.get(NAMESPACE_LABEL, ""))(image, "")
     if isinstance(found, Distribution) and found.digest != digest and not found.keeps_running:
         return found
     return None

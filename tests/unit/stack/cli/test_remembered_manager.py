@@ -11,7 +11,7 @@ import pytest
 
 from stack.cli.main import run
 from stack.console.remembered_manager import FollowingClient, follow_restore
-from stack.deploy.images.image_digests import registry_lookup
+from stack.deploy.images.registry_lookup import RegistryLookup
 from stack.engine import endpoint
 from stack.engine.client import EngineClient
 from stack.errors import EngineUnreachable
@@ -193,4 +193,4 @@ def test_unlock_goes_to_no_other_manager(
 def test_a_lost_connection_is_no_answer_of_a_registry(hosts: list[Manager]) -> None:
     hosts[0].dies_at = "/distribution"
     with EngineClient.at(H1) as client, pytest.raises(EngineUnreachable):
-        registry_lookup(client, "shop")("web:1", "")
+        RegistryLookup(client, "shop")("web:1", "")

@@ -1,27 +1,60 @@
-"""Each request of a command costs a round trip, which over SSH is much of its time."""
+"""Everyday commands wait for few responses in turn, however large their stack is.
 
-from typing import Any
+The commands talk to a real API server, whose cluster is in memory.
+"""
+
+import json
+from pathlib import Path
 
 import pytest
 
-from tests.unit.stack.cli.command_line import Cli
+from tests.support.round_trips import RoundTrips
+from tests.unit.stack.cli.released_shop import Shop, shop
+
+__all__ = ["shop"]
+
+DEPLOY = ("deploy", "--detach")
 
 
-@pytest.mark.parametrize(
-    ("line", "most"),
-    [("ls", 3), ("services shop", 2), ("node ls", 3), ("ps shop", 5), ("status shop", 7)],
-)
-def test_a_listing_makes_few_requests(
-    cli: Cli, monkeypatch: pytest.MonkeyPatch, line: str, most: int
-) -> None:
-    cli("deploy", "--detach", "--resolve-image", "never", "shop")
-    asked: list[str] = []
-    answer = cli.engine.answer
+def write(size: int, release: int = 1) -> None:
+    """Write a project in which each service has its own image, volume, secret and config."""
+    project = {"name": "shop", "services": {}, "volumes": {}, "secrets": {}, "configs": {}}
+    Path("file").write_text("content")
+    for name in (f"s{number}" for number in range(size)):
+        project["services"][name] = {
+            "image": f"registry.example.org/{name}:1",
+            "environment": {"RELEASE": release},
+            "volumes": [f"{name}:/data"],
+            "secrets": [name],
+            "configs": [name],
+        }
+        project["volumes"][name] = {}
+        project["secrets"][name] = project["configs"][name] = {"file": "file"}
+    Path("compose.yml").write_text(json.dumps(project))
 
-    def counted(method: str, path: str, *rest: Any) -> Any:
-        asked.append(path)
-        return answer(method, path, *rest)
 
-    monkeypatch.setattr(cli.engine, "answer", counted)
-    cli(*line.split())
-    assert 0 < len(asked) <= most, asked
+def until_change(trips: list[list[str]]) -> list[list[str]]:
+    (last,) = (number for number, trip in enumerate(trips) if "/shop/deploy" in trip[-1])
+    return trips[: last + 1]
+
+
+@pytest.mark.parametrize("size", [2, 20])
+async def test_round_trips_do_not_grow_with_the_stack(shop: Shop, monkeypatch, size):
+    counter = RoundTrips(monkeypatch)
+
+    async def trips(*words: str, code: int = 0) -> list[list[str]]:
+        await shop.stack(*words, code=code)
+        return counter.taken()
+
+    write(size)
+    assert len(until_change(await trips(*DEPLOY))) <= 6
+    for number in range(size):
+        shop.put_task(f"t{number}", f"s{number}")
+    for words in (["ls"], ["ps"], ["ps", "shop"], ["status"], ["status", "--format", "json"]):
+        assert len(await trips(*words)) == 1
+    assert len(await trips("ps", "s0", "s1")) <= 3
+    assert len(await trips("diff")) == 2
+    assert len(await trips(*DEPLOY)) == 2
+    write(size, release=2)
+    assert len(await trips("diff", code=10)) == 3
+    assert len(until_change(await trips(*DEPLOY))) == 5

@@ -143,7 +143,7 @@ def test_a_manager_without_a_leader_is_not_waited_for_once_for_each_read(client,
         with pytest.raises(Unavailable):
             client.nodes()
         server.answer = answer
-        server.tasks = [{"ID": "late"}]
+        server.tasks = [{"ID": "late", "ServiceID": "s"}]
         assert client.tasks() == server.tasks
         assert client.nodes() == server.nodes
 
