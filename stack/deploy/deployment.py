@@ -176,10 +176,6 @@ class Deployment:
             StackError: the server refused something.
         """
         with self._client.reading_ahead(*first_reads(self._client, self._described.name)):
-            observed = announce_comparison(
-                self._client, self._described, self._options.images.expect
-            )
-            self._client.read_ahead(partial(mark_now, self._client, _ids_of(observed)))
             self._run()
 
     def _run(self) -> None:
@@ -274,7 +270,10 @@ class Deployment:
     def _compare_and_judge(self) -> Comparison:
         """Compare the files with the cluster, and call the hooks that may refuse a change."""
         judge = self._options.judge or (lambda: None)
+        client = self._client
         try:
+            running = announce_comparison(client, self._described, self._options.images.expect)
+            client.read_ahead(partial(mark_now, client, _ids_of(running)))
             found = self._compare()
         except StackError:
             judge()  # a mistake in the files may be the cause

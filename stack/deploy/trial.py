@@ -4,7 +4,6 @@ Only the managers know the other stacks and the limits of a deploy token. Nothin
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
@@ -76,11 +75,9 @@ def announce_comparison(
         partial(wanted_tasks, client, wanted.name),
         partial(client.hides_values, wanted.name),
     )
-    with suppress(StackError):  # the comparison reports it, after the mistakes in the files
-        observed = read_services(client, wanted.name)
-        expect_images(wanted, observed)
-        return observed
-    return ObservedStack(services={}, network_ids={})
+    observed = read_services(client, wanted.name)
+    expect_images(wanted, observed)
+    return observed
 
 
 def try_stack(

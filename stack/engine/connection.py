@@ -47,6 +47,7 @@ from stack.errors import (
     NotFound,
     OutOfSequence,
     ServerTooOld,
+    StackError,
     Unaccepted,
     Unavailable,
     reason_of,
@@ -241,7 +242,8 @@ class Connection:
         with self._lock:
             self._is_noting = True
             try:
-                call()
+                with suppress(StackError):  # the call raises that again when it is made
+                    call()
             except _Noted as noted:
                 return [noted.request]
             finally:
@@ -455,7 +457,9 @@ class Connection:
         if not self._prefix:
             with self._lock, self._early.announcing([_PING]):
                 self.forget_reads()  # they may be of another server
-                self._keep(list(dict.fromkeys([_PING, *self._early.first_reads()])), _NEWEST_PREFIX)
+                # Headers may have a login, which must wait until the server is known.
+                reads = (read for read in self._early.first_reads() if not read.headers)
+                self._keep(list(dict.fromkeys([_PING, *reads])), _NEWEST_PREFIX)
                 self._result(_PING)
             prefix = self._offered_prefix()
             if prefix and self._may_be_older:

@@ -161,13 +161,8 @@ class SshSocket(socket.socket):
             raise SshError("ssh closed the connection without a response") from None
 
     def close(self) -> None:
-        """Close the socket and wait for the process, which ends when its input does."""
+        """Close the socket. ssh ends by itself, which takes a round trip that nobody waits for."""
         super().close()
-        try:
-            self._process.wait(_END_S)
-        except subprocess.TimeoutExpired:
-            self._process.kill()
-            self._process.wait()
         self._errors.close()
 
     def _check_end(self) -> None:

@@ -55,6 +55,9 @@ class StoredImages:
     def __init__(self, stored: Mapping[str, Distribution]) -> None:
         self._stored = stored
 
+    def expect(self, _wanted: StackSpec, _observed: ObservedStack) -> None:
+        """Announce nothing, as no request is needed."""
+
     def pinned(self, wanted: StackSpec, _observed: ObservedStack | None = None) -> StackSpec:
         """Return the stack with the stored images."""
         return msgspec.structs.replace(wanted, services=tuple(map(self._pin, wanted.services)))

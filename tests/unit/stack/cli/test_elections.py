@@ -90,7 +90,10 @@ def wire(monkeypatch: pytest.MonkeyPatch) -> Wire:
             line = f"{request.method} {request.target}"
             fault = wire.fault_of(len(wire.requests), line)
             wire.requests.append(line)
-            yield send_one() if fault is None else fault(send_one)
+            answer = send_one() if fault is None else fault(send_one)
+            yield answer
+            if answer.status == 503:
+                return
 
     monkeypatch.setattr(Connection, "_send", send)
     monkeypatch.setattr(connection, "_REPEAT_AFTER_S", 0.01)

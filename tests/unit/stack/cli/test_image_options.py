@@ -228,7 +228,8 @@ def test_credentials_are_sent_only_if_requested(cli: Cli, monkeypatch: pytest.Mo
     assert cli.engine.requests == ["POST /services/s3/update", "POST /services/s6/update"]
     assert "shop_web is unchanged" in cli.out
     places = sorted({path.partition("/")[2].partition("/")[2] for path, _ in cli.engine.logins})
-    assert places == ["distribution/i:latest/json", "services/s3/update", "services/s6/update"]
+    lookups = ["distribution/i:latest/json", "stackyard/digests"]  # the fake has only the first
+    assert places == sorted([*lookups, "services/s3/update", "services/s6/update"])
     (login,) = {login for _, login in cli.engine.logins}
     assert json.loads(base64.urlsafe_b64decode(login)) == {
         "username": "alice",

@@ -3,7 +3,6 @@
 The command talks to a real API server, whose cluster is in memory. Each test plays the nodes.
 """
 
-from itertools import count
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +15,7 @@ from cluster.model.tasks.task_state import TaskState
 from stack.deploy import lease
 from stack.engine.client import EngineClient
 from stack.engine_api.rollout_rules import COMPLETED_FOR_GOOD
+from stack.errors import Conflict
 from tests.unit.stack.cli.released_shop import DEPLOY, NOW_S, Shop, shop
 from tools.support.builders import make_node
 
@@ -123,12 +123,16 @@ async def test_a_command_says_that_it_waits_for_the_lock_as_long_as_its_timeout(
     shop: Shop, monkeypatch: pytest.MonkeyPatch, command: str, seconds: int
 ) -> None:
     lease_stack = EngineClient.lease_stack
-    attempts = count()
+    refusals = []
 
     def press_ctrl_c_after_one_attempt(*arguments: Any) -> Any:
-        if next(attempts):
+        if refusals:
             raise KeyboardInterrupt
-        return lease_stack(*arguments)
+        try:
+            return lease_stack(*arguments)
+        except Conflict as refusal:
+            refusals.append(refusal)
+            raise
 
     await shop.start(web={"image": "i"})
     if "--force-recreate" not in command:
