@@ -372,7 +372,7 @@ class Connection:
         version = self._version()
         own_headers, _ = _encoded(method, None, headers)
         all_headers = self._all_headers(own_headers)
-        borrowed = self._take_socket() if method in {"GET", "HEAD"} else None
+        borrowed = self.take_socket() if method in {"GET", "HEAD"} else None
         opened = borrowed or open_socket(self.endpoint)
         try:
             response = exchange(opened, method, version + target, all_headers)
@@ -386,7 +386,7 @@ class Connection:
             return self._open_response(method, target, headers)
         return opened, response
 
-    def _take_socket(self) -> socket | None:
+    def take_socket(self) -> socket | None:
         """Take the open socket away from the requests, if there is one."""
         with self._lock:
             opened = self._socket
@@ -437,7 +437,7 @@ class Connection:
             headers["Content-Type"] = "application/x-tar"
         target = f"{self._version()}{_target(path, query)}"
         try:
-            taken = self._take_socket() if takes_socket and not self.endpoint.tls else None
+            taken = self.take_socket() if takes_socket and not self.endpoint.tls else None
             stream = open_stream(self.endpoint) if taken is None else RawStream(taken)
             response = exchange(stream, method, target, headers, payload, chunks)
             if response.status >= HTTPStatus.BAD_REQUEST:

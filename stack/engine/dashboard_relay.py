@@ -13,27 +13,30 @@ them out:
   and ``Origin``.
 - A request that changes something must carry a CSRF token, which only the dashboard can read.
 
-Responses are forwarded as they arrive, so that events and logs can be followed.
+Responses are forwarded as they arrive, so that events and logs can be followed. Only the page's own
+files are fetched ahead and together, as a browser would take a round trip for every six of them.
 """
 
 import hmac
 import html
 import json
 import os
+import re
 import secrets
 import select
 import socket
 import threading
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from functools import cached_property
 from http import HTTPStatus
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 from urllib.parse import parse_qs, urlsplit
 
 from stack.engine.connection import Connection
-from stack.engine.http_connection import HttpError, Response, exchange
+from stack.engine.http_connection import HttpError, Message, Response, exchange, exchange_all
 from stack.engine.http_server import HttpHandler, HttpServer
 from stack.engine.transport import open_socket
 from stack.engine_api.cookies import cookie_value
@@ -42,7 +45,15 @@ from stack.errors import StackError, reason_of
 
 _LOCAL_NAMES: Final = ("127.0.0.1", "localhost", "::1")
 _TIMEOUT_S: Final = 60.0
+_PAGE: Final = "/ui/"
 _SESSION: Final = "/ui/session"
+_NAMED_FILE: Final = re.compile(r'(?:href|src)="(\w[\w/-]*\.\w+)"')
+_SPARE_CONNECTIONS: Final = 3
+"""With the page's own connection, they serve the requests that the first view sends at once."""
+
+_PRESENT_S: Final = 2.0
+"""A manager that has responded so recently is not pinged before another connection is opened."""
+
 _MAX_BODY_BYTES: Final = 16 * 1024 * 1024
 _SECRET_BYTES: Final = 32
 _ONE_TIME_TOKEN_BYTES: Final = 24
@@ -134,6 +145,13 @@ def _user_behind(port: int, own_port: int) -> int | None:
     return None
 
 
+class _File(NamedTuple):
+    """The response for a file of the dashboard."""
+
+    headers: Mapping[str, str]
+    content: bytes
+
+
 class _Upstream:
     """Connections to the API; idle ones are used again."""
 
@@ -142,6 +160,10 @@ class _Upstream:
         self._headers = {**client.endpoint.headers, PAGE_HEADER: "1"}
         self._idle: list[socket.socket] = []
         self._taking = threading.Lock()
+        self._present_until_s = 0.0
+        self._files: dict[str, _File] = {}  # by their paths
+        if opened := client.take_socket():
+            self._idle.append(opened)
 
     def request(
         self, method: str, target: str, headers: Mapping[str, str], body: bytes
@@ -156,7 +178,27 @@ class _Upstream:
         opened = self._take()
         opened.settimeout(_TIMEOUT_S)  # a stream before may have had none
         payload = None if method == "GET" else body
-        return exchange(opened, method, target, {**self._headers, **headers}, payload), opened
+        response = exchange(opened, method, target, {**self._headers, **headers}, payload)
+        self._present_until_s = time.monotonic() + _PRESENT_S
+        return response, opened
+
+    def fetch_page(self, encodings: str) -> None:
+        """Fetch the page, and then all files that it names in one round trip, for `take_file`.
+
+        What fails here is left to the browser's own request, which reports it.
+        """
+        self._files = {}
+        with suppress(HttpError, OSError, StackError):
+            self._fetch_files([_PAGE], "identity")
+            page = self._files.get(_PAGE)
+            names = _NAMED_FILE.findall(page.content.decode(errors="replace")) if page else []
+            if names:
+                self._open_spare_connections()
+                self._fetch_files([_PAGE + name for name in names], encodings)
+
+    def take_file(self, path: str) -> _File | None:
+        """Return a file of `fetch_page`. It serves once, so no copy outlasts an upgrade."""
+        return self._files.pop(path, None)
 
     def take_back(self, response: Response, opened: socket.socket) -> None:
         """Keep the connection of a response that was read to its end, or close it."""
@@ -172,6 +214,36 @@ class _Upstream:
             while True:
                 self._idle.pop().close()
 
+    def _fetch_files(self, paths: Sequence[str], encodings: str) -> None:
+        headers = {**self._headers, "Accept-Encoding": encodings}
+        messages = [Message("GET", path, headers, None) for path in paths]
+        with ExitStack() as unfinished:
+            opened = unfinished.enter_context(self._take())
+            opened.settimeout(_TIMEOUT_S)
+            answers = list(exchange_all(opened, messages))
+            unfinished.pop_all()
+        self._present_until_s = time.monotonic() + _PRESENT_S
+        for path, (response, content) in zip(paths, answers, strict=False):
+            if response.status == HTTPStatus.OK:
+                self._files[path] = _File(_kept_headers(response), content)
+        last, _ = answers[-1]
+        self.take_back(last, opened)
+
+    def _open_spare_connections(self) -> None:
+        """Begin to open connections, which takes two round trips, while the files arrive."""
+
+        def open_one() -> None:
+            with suppress(HttpError, OSError, StackError), ExitStack() as unfinished:
+                opened = unfinished.enter_context(open_socket(self.client.endpoint))
+                # After a response, ssh has its session and TLS has nothing left to read.
+                response = exchange(opened, "GET", "/_ping", self._headers, None)
+                response.read()
+                unfinished.pop_all()
+                self.take_back(response, opened)
+
+        for _ in range(_SPARE_CONNECTIONS + 1 - len(self._idle)):
+            threading.Thread(target=open_one, daemon=True).start()
+
     def _take(self) -> socket.socket:
         with self._taking:
             while self._idle:
@@ -180,9 +252,17 @@ class _Upstream:
                     return opened
                 opened.close()
             endpoint = self.client.endpoint
-            if endpoint.scheme == "ssh" or endpoint.managers:  # choose a manager that is there
-                self.client.request("GET", "/_ping", newest=True)
+            has_choice = endpoint.scheme == "ssh" or bool(endpoint.managers)
+            if has_choice and time.monotonic() > self._present_until_s:
+                self.client.request("GET", "/_ping", newest=True)  # chooses a manager that is there
+                self._present_until_s = time.monotonic() + _PRESENT_S
+                if pinged := self.client.take_socket():
+                    return pinged
         return open_socket(self.client.endpoint)
+
+
+def _kept_headers(response: Response) -> dict[str, str]:
+    return {name: text for name, text in response.headers.items() if name not in _DROPPED_HEADERS}
 
 
 def _has_ended(idle: socket.socket) -> bool:
@@ -237,13 +317,13 @@ class _Handler(HttpHandler):
                 HTTPStatus.FORBIDDEN,
                 "open the dashboard at 127.0.0.1 or localhost, not by another name",
             )
-        token = parse_qs(address.query).get("key", [""])[0] if address.path == "/ui/" else ""
+        token = parse_qs(address.query).get("key", [""])[0] if address.path == _PAGE else ""
         if token and self.method == "GET" and self.server.admits(token):
             return self._send_cookie()
         if (problem := self._problem()) is not None:
             return self._refuse(*problem)
         if address.path == "/":
-            return self._send(HTTPStatus.FOUND, {"Location": "/ui/"}, b"")
+            return self._send(HTTPStatus.FOUND, {"Location": _PAGE}, b"")
         if address.path == _SESSION and self.method != "GET":
             return self._refuse(
                 HTTPStatus.BAD_REQUEST,
@@ -296,6 +376,11 @@ class _Handler(HttpHandler):
     def _relay(self, body: bytes) -> None:
         """Send the request to the API, and its response to the browser."""
         upstream = self.server.upstream
+        if self.method == "GET":
+            if self.target == _PAGE:
+                upstream.fetch_page(self.headers.get("accept-encoding", "identity"))
+            if file := upstream.take_file(self.target):
+                return self.respond(HTTPStatus.OK, file.headers, [file.content])
         headers = {name: text for name, text in self.headers.items() if name in _FORWARDED_HEADERS}
         try:
             response, opened = upstream.request(self.method, self.target, headers, body)
@@ -323,8 +408,7 @@ class _Handler(HttpHandler):
 
     def _pass_on(self, response: Response, opened: socket.socket) -> None:
         """Send a response as it arrives."""
-        received = response.headers.items()
-        headers = {name: value for name, value in received if name not in _DROPPED_HEADERS}
+        headers = _kept_headers(response)
         is_empty = response.status in (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED)
         if is_empty or "content-length" in headers:
             return self.respond(response.status, headers, response.chunks())

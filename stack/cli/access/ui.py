@@ -33,8 +33,7 @@ def ui(client: EngineClient, *, port: int, no_browser: bool) -> None:
     that you connect with. The printed link works once, in one browser. If you are root, open the
     link yourself. Press Ctrl-C to quit.
     """
-    with client:
-        client.dashboard_session()
+    client.dashboard_session()
     try:
         relay = DashboardRelay(client, port)
     except OSError as error:

@@ -18,6 +18,8 @@ from stack.engine.dashboard_relay import DashboardRelay
 from stack.engine.endpoint import Endpoint
 from stack.engine_api.well_known import CSRF_HEADER, PAGE_HEADER
 
+PAGE = '<link href="gone.js"><link href="views/a.js"><script src="app.js"></script>'
+
 
 class Api:
     """A server on a unix socket that returns the requests it got."""
@@ -26,12 +28,15 @@ class Api:
         self.heads: list[dict[str, str]] = []
         self.connections: set[Any] = set()
         self.open_streams = 0
+        self.file_requests: list[tuple[str, Any]] = []
 
     async def answer(self, request: web.Request) -> web.StreamResponse:
         self.heads.append(dict(request.headers))
         self.connections.add(request.transport)
         if request.path == "/ui/session":
             return web.json_response({"Name": "user me", "CsrfToken": ""})
+        if request.path.startswith("/ui/"):
+            return self.file(request)
         if request.path == "/refused":
             return web.json_response({"message": "unknown token"}, status=401)
         if request.path == "/events":
@@ -48,6 +53,15 @@ class Api:
         return web.Response(
             status=299, text=f"{request.method} {request.path_qs} {body}", headers=headers
         )
+
+    def file(self, request: web.Request) -> web.Response:
+        self.file_requests.append((request.path, request.transport))
+        if request.path == "/ui/":
+            return web.Response(text=PAGE)
+        if request.path == "/ui/gone.js":
+            return web.Response(status=404)
+        headers = {"Set-Cookie": "a=b", "X-Frame-Options": "DENY"}
+        return web.Response(text=f"request {len(self.file_requests)}", headers=headers)
 
     async def stream(self, request: web.Request) -> web.StreamResponse:
         response = web.StreamResponse()
@@ -137,6 +151,23 @@ async def test_requests_have_the_users_credentials_and_no_headers_of_the_browser
     [head] = api.heads
     assert (head["Authorization"], head[PAGE_HEADER]) == ("Bearer stk_a_b", "1")
     assert not {"Cookie", "Origin", "Referer"} & set(head)
+
+
+async def test_the_files_of_the_page_come_with_it_on_one_connection_and_serve_once(
+    browser: Browser, api: Api
+) -> None:
+    assert await browser("GET", "/ui/") == (200, PAGE)
+    paths = [path for path, _ in api.file_requests]
+    assert paths == ["/ui/", "/ui/gone.js", "/ui/views/a.js", "/ui/app.js"]
+    assert len({connection for _, connection in api.file_requests[1:]}) == 1
+    async with browser.session.get(f"{browser.root}/ui/app.js") as answer:
+        assert await answer.text() == "request 4"
+        assert answer.headers["X-Frame-Options"] == "DENY"
+        assert "Set-Cookie" not in answer.headers
+    assert await browser("GET", "/ui/app.js") == (200, "request 5")
+    assert (await browser("GET", "/ui/gone.js"))[0] == 404
+    await browser("GET", "/ui/")
+    assert await browser("GET", "/ui/views/a.js") == (200, "request 9")
 
 
 async def test_a_change_needs_the_csrf_token(browser: Browser, api: Api) -> None:
