@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import random
 import socket
+from collections.abc import Collection
 from typing import Final, NamedTuple, cast
 
 from cluster.model.messages.diagnosis import PROBE_S, DiagnosisOrder, PeerReach
@@ -18,6 +19,7 @@ from cluster.network.kernel import namespaces
 from cluster.network.kernel.netlink import Netlink
 from cluster.network.overlay import Overlay, tunnel_end
 from cluster.network.overlay_plan import Address, OverlayPlan, Route, Tunnel, tunnel_ends
+from cluster.runtime.task_group import run_beside
 
 PROBE_NETWORKS: Final = ("doctor00", "doctor01")
 """The plain one, and the one that goes through WireGuard."""
@@ -46,6 +48,8 @@ MTU_DISCOVER: Final = 10
 DO_NOT_FRAGMENT: Final = 2
 REQUEST = b"?"
 REPLY = b"!"
+SATISFIED = b"="
+"""Tells a peer that its answers are no longer needed. Else the peer answers for `PROBE_S`."""
 
 
 def probe_address(index: int) -> str:
@@ -132,11 +136,13 @@ class ProbeResult(NamedTuple):
 async def try_peers(
     network: ProbeNetwork, order: DiagnosisOrder, rng: random.Random
 ) -> ProbeResult:
-    """Exchange packets with all peers, for at least `PROBE_S`."""
+    """Exchange packets with all peers until all paths are proven, or for at least `PROBE_S`."""
     loop = asyncio.get_running_loop()
-    largest: dict[str, int] = {}
     peers = {p.index: probe_address(p.index) for p in order.peers if p.index != order.own_index}
-    transport, _ = await loop.create_datagram_endpoint(lambda: _Echo(largest), sock=network.socket)
+    echo = _Echo(peers.values(), network.mtu)
+    largest = echo.largest
+    transport, _ = await loop.create_datagram_endpoint(lambda: echo, sock=network.socket)
+    periods = 1
 
     async def send_for_a_period() -> None:
         for delay_s in send_delays_s(rng):  # a process that stalls loses no round
@@ -146,12 +152,16 @@ async def try_peers(
                     transport.sendto(REQUEST.ljust(size - HEADERS_BYTES, b"."), (address, PORT))
             await asyncio.sleep(SEND_INTERVAL_S - delay_s)
 
-    with contextlib.closing(transport):
+    async def send() -> None:
+        nonlocal periods
         await send_for_a_period()
-        periods = 1
         while periods < network.max_periods and set(peers.values()) - set(largest):
-            await send_for_a_period()
             periods += 1
+            await send_for_a_period()
+        echo.is_over.set()
+
+    with contextlib.closing(transport):
+        await run_beside(echo.is_over.wait(), send())
     reached = tuple(
         PeerReach(
             index=index,
@@ -181,14 +191,35 @@ def sizes_to_try(mtu: int, returned: int) -> list[int]:
 
 
 class _Echo(asyncio.DatagramProtocol):
-    def __init__(self, largest: dict[str, int]) -> None:
-        self._largest = largest
+    """Answers the peers' packets, and notes the largest of ours that each has returned.
+
+    It sets `is_over` once each peer has returned a packet of `mtu` bytes and needs no more answers.
+    """
+
+    def __init__(self, peers: Collection[str], mtu: int) -> None:
+        self.largest: dict[str, int] = {}
+        self.is_over = asyncio.Event()
+        self._mtu = mtu
+        self._unproven = set(peers)
+        self._asking = set(peers)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.DatagramTransport", transport)
+        self._end_if_proven()
 
     def datagram_received(self, data: bytes, addr: tuple[str, int]) -> None:
+        peer = addr[0]
         if data[:1] == REQUEST:
             self._transport.sendto(REPLY + data[1:], addr)
         elif data[:1] == REPLY:
-            self._largest[addr[0]] = max(self._largest.get(addr[0], 0), len(data) + HEADERS_BYTES)
+            self.largest[peer] = max(self.largest.get(peer, 0), len(data) + HEADERS_BYTES)
+            if self.largest[peer] >= self._mtu:
+                self._unproven.discard(peer)
+                self._transport.sendto(SATISFIED, addr)
+        elif data == SATISFIED:
+            self._asking.discard(peer)
+        self._end_if_proven()
+
+    def _end_if_proven(self) -> None:
+        if not self._unproven and not self._asking:
+            self.is_over.set()

@@ -23,7 +23,7 @@ MAX_KEY_CHARS: Final = 200  # alerts store the key of each open problem
 _OF_CONDITION: Final = "/services"  # begins the subject of a finding about a service's condition
 
 PROBE_S: Final = 5.0
-"""For so long a node sends probes to other nodes, and answers theirs."""
+"""For so long a node sends probes to other nodes, and answers theirs, unless all have arrived."""
 
 Severity = Literal["error", "warning", "note"]
 _Place = Node | VolumeHome | None

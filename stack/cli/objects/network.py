@@ -91,7 +91,7 @@ def create(
 
 @network.command("inspect")
 @click.argument("names", nargs=-1, required=True, metavar="NETWORK...")
-@click.option("--check", is_flag=True, help="Add a diagnosis; takes about five seconds.")
+@click.option("--check", is_flag=True, help="Add a diagnosis; takes a few seconds.")
 @click.option("--counters", is_flag=True, help="Add the network statistics of all nodes.")
 @tables.object_format_option
 @pass_client

@@ -2,6 +2,7 @@
 
 import contextlib
 from collections.abc import Iterator
+from functools import partial
 from urllib.parse import quote
 
 import click
@@ -22,6 +23,7 @@ from stack.engine_api.well_known import (
 from stack.engine_api.wording import counted, name_some
 from stack.errors import StackError
 
+_OF_CLUSTER = {"scope": ["swarm"]}
 _COLUMNS = table_columns("Severity", "Check", "Node", "Text=FINDING", "Remedy")
 _LOSS_COLUMNS = table_columns("Kind", "Name", "Outcome", "Text=WHAT HAPPENS", "Command")
 
@@ -34,7 +36,7 @@ _LOSS_COLUMNS = table_columns("Kind", "Name", "Outcome", "Text=WHAT HAPPENS", "C
 def doctor(client: EngineClient, *, strict: bool, if_lost: str, listing: Listing) -> None:
     """Diagnose problems on all nodes and between them.
 
-    Takes about five seconds. Checks nodes, managers, engines, disks, memory, services, cron jobs,
+    Takes a few seconds. Checks nodes, managers, engines, disks, memory, services, cron jobs,
     volumes, backups, registry logins, certificates, tokens, releases, due reboots, clocks, ports
     (2377, 2378, 4788, 4789), MTUs, firewalls and networks, and says which networks are encrypted.
 
@@ -60,7 +62,8 @@ def doctor(client: EngineClient, *, strict: bool, if_lost: str, listing: Listing
         say("No problems found.")
     # The summary needs the cluster's state, which managers with a problem may not provide.
     if is_for_people and not any(one["Check"] == "managers" for one in found):
-        with contextlib.suppress(StackError):
+        reads = (partial(client.networks, _OF_CLUSTER), client.info, client.nodes)
+        with contextlib.suppress(StackError), client.reading_ahead(*reads):
             for line in encryption_summary(client):
                 say(line)
     failures = problems if strict else [one for one in problems if one["Severity"] == "error"]
@@ -84,7 +87,7 @@ _MAX_NAMED = 10
 
 def encryption_summary(client: EngineClient) -> Iterator[str]:
     """Yield lines about the encrypted networks and each node's WireGuard; none if all are plain."""
-    networks = client.networks({"scope": ["swarm"]})
+    networks = client.networks(_OF_CLUSTER)
     encrypted = [one["Name"] for one in networks if one.get("Encryption")]
     if not encrypted:
         return

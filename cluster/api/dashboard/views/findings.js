@@ -17,7 +17,7 @@ export default function Doctor() {
           ${isRunning
             ? html`<${Waiting} />`
             : html`<${Empty} title="No diagnosis yet">
-                All nodes check their engine, disks, clocks and certificates, and send packets to each other. It takes about five seconds.
+                All nodes check their engine, disks, clocks and certificates, and send packets to each other. It takes a few seconds.
               </${Empty}>`}
         </${Card}>`}
   </${Page}>`;

@@ -72,7 +72,7 @@ from cluster.store.reached_release import member_refusal
 from cluster.store.state import ClusterState
 
 TIMEOUT_S: Final = 30.0
-"""Nodes take about five seconds; busy ones more."""
+"""Nodes with a silent peer take five seconds; busy ones more."""
 
 _CAUSES: Final = ("nodes", "managers", "engine", "disk")
 """These checks are shown first, as their findings explain others."""
