@@ -8,12 +8,17 @@ no packet.
 
 import ipaddress
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Final
 
 from cluster.model.messages.diagnosis import BypassedFirewall, DiagnosisOrder, OpenPort
 from cluster.model.networks.address_family import family_of
-from cluster.network.device_names import DISGUISED_ADDRESS, UPLINK_HOST, UPLINK_INSIDE_ADDRESS
+from cluster.network.device_names import (
+    DISGUISED_ADDRESS,
+    TABLE,
+    UPLINK_HOST,
+    UPLINK_INSIDE_ADDRESS,
+)
 from cluster.network.firewall.firewall_rules import (
     DNAT,
     DROP,
@@ -26,7 +31,7 @@ from cluster.network.firewall.firewall_rules import (
 )
 from cluster.network.firewall.host_firewall import saved_rules
 from cluster.network.kernel.netlink import Netlink
-from cluster.network.kernel.nftables import Nftables
+from cluster.network.kernel.nftables import Nftables, tables_at_input
 
 FAR_AWAY: Final = {"IPv4": "198.51.100.1", "IPv6": "2001:db8::1"}
 """Addresses for documentation, to which only a host's default route leads."""
@@ -79,16 +84,27 @@ def closed_ports(ports: Sequence[str], own_address: str) -> dict[str, str]:
 
     The ports need not be published yet. Over IPv6 the firewall guards them, so only IPv4 counts.
     """
-    with closing(Netlink()) as host, closing(Nftables()) as rules:
+    with closing(Netlink()) as host:
         devices = host.devices_by_address()
-        ruleset = rules.ruleset()
         source = host.source_address_to(FAR_AWAY["IPv4"])
-    chains = [*iptables_chains(saved_rules("IPv4")), *nftables_chains(ruleset, "ipv4")]
+    chains = [*iptables_chains(saved_rules("IPv4")), *_input_chains()]
     # Without a default route, take the device at which other nodes arrive.
     address = source if source in devices else own_address
     if address not in devices or family_of(address) != "IPv4":
         return {}
     return closed_at(chains, ports, devices[address], address)
+
+
+def _input_chains() -> list[BaseChain]:
+    """Return IPv4's base chains of nftables, or none if no other program has one at the input.
+
+    Each deployment of a new port waits for this, and listing all tables is slow.
+    """
+    with suppress(OSError):  # then the listing decides
+        if all(table.startswith(TABLE) for table in tables_at_input()):
+            return []
+    with closing(Nftables()) as rules:
+        return nftables_chains(rules.ruleset(), "ipv4")
 
 
 def closed_at(

@@ -9,6 +9,7 @@ import functools
 import json
 import os
 import re
+import socket
 import threading
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
@@ -22,13 +23,18 @@ from cluster.system.netlink_socket import (
     NETLINK_NETFILTER,
     NetlinkSocket,
     attribute,
+    attributes,
     netfilter_header,
 )
 
 # of linux/netfilter/nf_tables.h
 CHANGES_GROUP: Final = 1 << 6  # NFNLGRP_NFTABLES as a mask
 _GET_TABLE = 10 << 8 | 1
+_GET_CHAIN: Final = 10 << 8 | 4
 _TABLE_NAME = 1
+_CHAIN_HOOK: Final = 4
+_HOOK_NUMBER: Final = 1
+_INPUT_HOOK: Final = (1).to_bytes(4)  # NF_INET_LOCAL_IN
 _JSON: Final = 1 << 4  # this and the next are output flags of nftables/libnftables.h
 _TERSE: Final = 1 << 11
 _FAMILIES: Final = {"inet": 1, "ip": 2, "ip6": 10}
@@ -140,6 +146,21 @@ def has_table(kernel: NetlinkSocket, family: str, name: str) -> bool:
         return bool(kernel.request(_GET_TABLE, named))
     except OSError:
         return False
+
+
+def tables_at_input() -> set[str]:
+    """Return the names of the tables with a chain at the input, in the calling thread's namespace.
+
+    The kernel is asked directly, which takes a fraction of the time that a listing does.
+    """
+    header = netfilter_header(socket.AF_UNSPEC)
+    with closing(NetlinkSocket(NETLINK_NETFILTER)) as kernel:
+        chains = [attributes(one, len(header)) for one in kernel.dump(_GET_CHAIN, header)]
+    return {
+        chain[_TABLE_NAME].rstrip(b"\0").decode(errors="replace")
+        for chain in chains
+        if attributes(chain.get(_CHAIN_HOOK, b"")).get(_HOOK_NUMBER) == _INPUT_HOOK
+    }
 
 
 def parse_counters(listing: str) -> dict[str, int]:

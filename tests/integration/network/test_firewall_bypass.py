@@ -93,6 +93,16 @@ def test_a_closed_port_is_found_before_it_is_published(case: str, wanted: list[s
     assert said.split() == wanted
 
 
+def test_nftables_is_not_listed_for_a_new_port_if_no_other_program_guards_the_input() -> None:
+    ask = (
+        "from cluster.network.firewall import firewall_bypass; firewall_bypass.Nftables = None;"
+        " print(*firewall_bypass.closed_ports(['80/tcp'], '10.0.0.1'))"
+    )
+    own = nft("accept").replace("inputs", "stackyard")
+    script = f'{HOST}\n{own}{nft("accept", hook="forward")}exec "$0" -c "$1"'
+    assert run("unshare", "--net", "sh", "-ec", script, sys.executable, ask).stdout.split() == []
+
+
 def test_a_port_is_not_named_if_a_rule_closes_it_by_the_containers_address_and_port() -> None:
     rule = "iptables -A FORWARD -d 172.16.0.0/12 -p tcp --dport 8000 -j DROP"
     script = f'{HOST}\n{CLOSED}{rule}\nexec "$0" -c "$1"'
