@@ -159,23 +159,25 @@ class RouteTable:
     """All routes of one server."""
 
     def __init__(self, routes: Iterable[Route]) -> None:
-        """Compile the patterns; an earlier route takes precedence over a later one."""
+        """Index the routes; an earlier route takes precedence over a later one."""
         self.routes = tuple(routes)
-        self._found: dict[tuple[str, str], list[tuple[Route, re.Pattern[str]]]] = {}
+        self._found: dict[tuple[str, str], list[tuple[Route, str]]] = {}
         for route in self.routes:
             name = f"{route.method} {route.pattern}"
             assert route.audit is not None or route.method in _READING, f"{name}: name its action"
             assert route.dashboard != "look" or not route.effect({}), f"{name}: does more than look"
             key = (route.method, _first_word(route.pattern))
-            self._found.setdefault(key, []).append((route, _compiled(route.pattern)))
+            self._found.setdefault(key, []).append((route, _fixed_start(route.pattern)))
         self._words_of_cluster = {
             _first_word(route.pattern) for route in self.routes if route.owner == "cluster"
         }
 
     def find(self, method: str, path: str) -> Match | None:
         """Return the route for a path without version, None if there is none."""
-        for route, pattern in self._found.get((method, _first_word(path)), ()):
-            if (match := pattern.fullmatch(path)) is not None:
+        for route, start in self._found.get((method, _first_word(path)), ()):
+            if not path.startswith(start):  # so that a pattern is compiled only if it may match
+                continue
+            if (match := _compiled(route.pattern).fullmatch(path)) is not None:
                 return Match(route, match.groupdict())
         return None
 
@@ -200,6 +202,12 @@ def _first_word(path: str) -> str:
     return "" if before else rest.partition("/")[0]
 
 
+def _fixed_start(pattern: str) -> str:
+    """Return the text with which all paths of a pattern begin."""
+    return pattern.partition("{")[0].removesuffix("/?")
+
+
+@functools.cache
 def _compiled(pattern: str) -> re.Pattern[str]:
     def named(match: re.Match[str]) -> str:
         return f"(?P<{match[1]}>{_PLACEHOLDERS.get(match[1], '[^/]+')})"

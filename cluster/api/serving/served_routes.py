@@ -14,7 +14,7 @@ class ServedRoutes(RouteTable):
     """The routes of the core and of features, which only add to paths that the cluster owns."""
 
     def __init__(self, core: Iterable[Route], load_features: Callable[[], Iterable[Route]]) -> None:
-        """Compile the core's patterns; they take precedence over those of features."""
+        """Index the core's routes; they take precedence over those of features."""
         super().__init__(core)
         self._load_features = load_features
 

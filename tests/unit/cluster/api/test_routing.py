@@ -1,8 +1,10 @@
 """The defaults of a route in the table, and which requests have an effect."""
 
+import re
+
 import pytest
 
-from cluster.api.routing import NOT_AUDITED, Route, RouteTable
+from cluster.api.routing import NOT_AUDITED, Route, RouteTable, _compiled
 from tests.support.all_routes import ROUTES
 from tests.unit.cluster.api.route_handler import handler
 
@@ -16,6 +18,19 @@ def test_a_new_route_is_closed_to_deploy_tokens_by_default() -> None:
     assert (match.route, match.parameters) == (new, {"id": "one"})
     assert table.find_for_token("GET", "/things/one") is None
     assert table.find_for_token("GET", "/stones/one") is not None
+
+
+def test_a_request_compiles_no_pattern_that_cannot_match() -> None:
+    before = _compiled.cache_info().misses
+    table = RouteTable(Route("GET", f"/pebbles/{number}/{{id}}", handler) for number in range(9))
+    assert table.find("GET", "/pebbles/7/one") is not None
+    assert _compiled.cache_info().misses == before + 1
+
+
+@pytest.mark.with_features
+def test_the_start_of_each_pattern_is_plain_text() -> None:
+    for route in ROUTES.routes:
+        assert re.fullmatch(r"[\w/-]+(/\?|\{.*)?", route.pattern), route.pattern
 
 
 def test_a_route_that_writes_must_name_its_audit_action() -> None:
