@@ -5,11 +5,11 @@ was killed.
 """
 
 import contextlib
-import getpass
 import os
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Self
+lazy import getpass  # the environment usually names the user
 
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient

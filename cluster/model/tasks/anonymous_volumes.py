@@ -16,7 +16,6 @@ from cluster.model.services.container import Mount, VolumeOptions
 from cluster.model.services.service import Service, TaskSpec
 from cluster.model.spec_struct import Labels
 from cluster.model.stack import stack_of
-from cluster.model.tasks.task import Task
 from cluster.model.volumes.mount_policy import policy_of
 from cluster.model.volumes.volume import AnonymousVolume, NodeVolume
 from stack.engine_api.anonymous_volumes import (
@@ -29,6 +28,7 @@ from stack.engine_api.anonymous_volumes import (
 )
 from stack.engine_api.backup_policy import BackupPolicy, defaults_in
 from stack.engine_api.host_paths import is_within, normal_path
+lazy from cluster.model.tasks.task import Task  # `stack` starts faster without it
 
 _SLOT_NUMBER: Final = re.compile("[1-9][0-9]{0,8}")
 

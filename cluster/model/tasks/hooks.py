@@ -16,9 +16,9 @@ from cluster.model.ids import TaskId
 from cluster.model.services.container import ContainerSpec, Driver, HealthCheck
 from cluster.model.services.resources import ResourceRequirements
 from cluster.model.services.service import ServiceSpec, TaskExtensions, TaskSpec
-from cluster.model.tasks.task import Task
 from cluster.model.units import SECOND_NS
 from stack.engine_api.extensions import PreStartStep
+lazy from cluster.model.tasks.task import Task  # `stack` starts faster without it
 
 PRE_STOP_TIMEOUT_NS: Final = 600 * SECOND_NS
 """A container is stopped this long after its first `pre_stop` hook has begun, at the latest."""

@@ -8,19 +8,19 @@ from typing import Final, NamedTuple
 
 from cluster.errors import InvalidArgument
 from cluster.model.abort_flag import abort_if_asked
-from cluster.model.nodes.node import Node, NodeDescription
 from cluster.model.placement import Placement
 from cluster.model.services.container import Mount
 from cluster.model.services.service import Service, ServiceSpec, TaskSpec
 from cluster.model.spec_struct import Labels
 from cluster.model.tasks.anonymous_volumes import anonymous_mounts, anonymous_mounts_of
 from cluster.model.tasks.hooks import runs_of, step_spec
-from cluster.model.tasks.task import Task
 from cluster.model.volumes.volume import LOCAL_DRIVERS, is_own
 from stack.engine_api.host_paths import PATH_LABEL
 from stack.engine_api.well_known import SCRATCH, SHARED, VOLUME_LABEL
 
-# `stack` starts faster without this import.
+# `stack` starts faster without these imports.
+lazy from cluster.model.nodes.node import Node, NodeDescription
+lazy from cluster.model.tasks.task import Task
 lazy from cluster.model.tasks.task_templates import NAMES, fill, task_data
 
 _SIMPLE: Final = re.compile(r"\{\{ *(\.Task\.Slot|\.Service\.Name|\.Service\.ID) *\}\}")

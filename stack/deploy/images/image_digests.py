@@ -200,6 +200,10 @@ def engine_lookup(client: EngineClient) -> Local:
     """Return a lookup in the engine of the manager of `client`, which asks once for each image."""
     info = functools.cache(client.info)
 
+    def is_in_containerd_store(shown: Json) -> bool:
+        # From API 1.48 on, only that store shows a descriptor. For /info an engine runs programs.
+        return "Descriptor" in shown or _CONTAINERD_STORE in (info().get("DriverStatus") or ())
+
     @functools.cache
     def local(image: str) -> tuple[str, ...] | None:
         try:
@@ -207,7 +211,7 @@ def engine_lookup(client: EngineClient) -> Local:
             digests = tuple(shown.get("RepoDigests") or ())
             # The containerd store also gives a digest to an image that came from no registry.
             # Other nodes may not have that digest, so only those of pulls count.
-            if digests and _CONTAINERD_STORE in (info().get("DriverStatus") or ()):
+            if digests and is_in_containerd_store(shown):
                 pulls = (shown.get("Identity") or {}).get("Pull") or ()
                 origins = {short_name(pull["Repository"]) for pull in pulls}
                 return tuple(one for one in digests if short_name(one) in origins)

@@ -28,10 +28,10 @@ from stack.deploy.planning.plan import ObservedStack
 from stack.deploy.planning.step_images import step_specs
 from stack.engine.payloads import Json, Service
 from stack.engine_api.durations import duration_s
-from stack.engine_api.timestamps import unix_time
 from stack.errors import EngineError, StackError
 from stack.translate.object_names import full_image
 from stack.translate.stack_spec import StackSpec
+lazy from stack.engine_api.timestamps import unix_time  # few policies name a time
 
 Pull = Literal["always", "missing", "never", "policy"]
 

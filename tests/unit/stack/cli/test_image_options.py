@@ -3,10 +3,12 @@
 import base64
 import json
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from stack.cli.main import run
+from stack.deploy.images.image_digests import engine_lookup
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
 from tests.unit.stack.cli.command_line import DEPLOY, FILE, Cli
 from tests.unit.stack.engine_server import serving
@@ -192,6 +194,13 @@ def test_a_digest_without_a_known_registry_is_not_used(cli: Cli) -> None:
     cli.engine.pulls = ["docker.io/mirror/i", "docker.io/library/i"]
     cli(*DEPLOY)
     assert set(_images(cli).values()) == {f"i:latest@{digest}"}
+
+
+def test_an_image_with_a_descriptor_shows_its_store_without_the_engines_info() -> None:
+    client = Mock(spec=["image", "info"])
+    client.image.return_value = {"RepoDigests": ["i@sha256:" + "c" * 64], "Descriptor": {}}
+    assert engine_lookup(client)("i:latest") == ()
+    client.info.assert_not_called()
 
 
 @pytest.mark.parametrize(("refused", "asked"), [(0, 1), (1, 2)])

@@ -49,3 +49,11 @@ def test_a_short_command_imports_little(
     assert sorted(modules & (NEVER | unneeded)) == []
     ours = sorted(name for name in modules if name.startswith(("stack.", "cluster.")))
     assert len(ours) <= most_of_ours, "import the new modules with `lazy import`"
+
+
+def test_a_first_deployment_of_one_image_imports_no_threads_and_no_state_of_the_cluster(
+    cli: Cli,
+) -> None:
+    Path("docker-compose.yml").write_text(PLAIN)
+    unneeded = {"concurrent.futures", "cluster.model.tasks.task", "cluster.model.nodes.node"}
+    assert sorted(imported_by(cli, "deploy -d shop") & unneeded) == []
