@@ -53,7 +53,7 @@ from cluster.network.engine_listing import (
 from cluster.network.firewall.fallback_rules import FallbackRules
 from cluster.network.firewall.firewall_bypass import bypassed_firewalls, closed_ports
 from cluster.network.http_socket import Request, Response, serving
-from cluster.network.kernel.nftables import CHANGES_GROUP, RulesError
+from cluster.network.kernel.nftables import CHANGES_GROUP, RulesError, changes_only
 from cluster.network.names.dns_server import DnsServer
 from cluster.network.names.engine_outage import answer_without_engine
 from cluster.network.node_network import NodeNetwork
@@ -76,6 +76,8 @@ REACH_WAIT_S: Final = 20.0  # well within the agent's timeout
 RESTART_PAUSE_S: Final = 0.1
 RULES_PAUSE_S: Final = 1.0
 """The least time between two checks of the engine's rules, which often change in bursts."""
+
+_NOTIFICATION_BYTES: Final = 1 << 16  # the kernel sends less than that at once
 
 
 class NetworkProcess:
@@ -371,10 +373,7 @@ class NetworkProcess:
         with socket.socket(socket.AF_NETLINK, kind, NETLINK_NETFILTER) as changes:
             changes.bind((0, CHANGES_GROUP))
             while True:
-                with contextlib.suppress(OSError):  # all are read, or there were too many
-                    await asyncio.get_running_loop().sock_recv(changes, 1)
-                    while changes.recv(1):
-                        pass
+                await wait_for_changed_rules(changes)
                 self._have_rules_changed.set()
                 with contextlib.suppress(RulesError, OSError):  # `_verify` reports it, and retries
                     await self._call(network.plane.guards.verify)
@@ -436,6 +435,20 @@ class NetworkProcess:
     async def _call(self, act: Any, *arguments: Any) -> Any:
         """Run a function in the network thread, and return its result."""
         return await asyncio.get_running_loop().run_in_executor(self._thread, act, *arguments)
+
+
+async def wait_for_changed_rules(changes: socket.socket) -> None:
+    """Read the notifications of nftables until one calls for a check, and drop the later ones.
+
+    From release 28 on, the engine changes the table raw for each container. That table has none of
+    the rules that are checked, and each check runs iptables three times.
+    """
+    loop = asyncio.get_running_loop()
+    with contextlib.suppress(OSError):  # all are read, or there were too many
+        while changes_only("raw", await loop.sock_recv(changes, _NOTIFICATION_BYTES)):
+            pass
+        while changes.recv(1):
+            pass
 
 
 def _reach(network: NodeNetwork) -> Reach:

@@ -24,6 +24,7 @@ from cluster.system.netlink_socket import (
     NetlinkSocket,
     attribute,
     attributes,
+    messages,
     netfilter_header,
 )
 
@@ -31,6 +32,7 @@ from cluster.system.netlink_socket import (
 CHANGES_GROUP: Final = 1 << 6  # NFNLGRP_NFTABLES as a mask
 _GET_TABLE = 10 << 8 | 1
 _GET_CHAIN: Final = 10 << 8 | 4
+_NEW_GENERATION: Final = 10 << 8 | 15
 _TABLE_NAME = 1
 _CHAIN_HOOK: Final = 4
 _HOOK_NUMBER: Final = 1
@@ -161,6 +163,16 @@ def tables_at_input() -> set[str]:
         for chain in chains
         if attributes(chain.get(_CHAIN_HOOK, b"")).get(_HOOK_NUMBER) == _INPUT_HOOK
     }
+
+
+def changes_only(table: str, notification: bytes) -> bool:
+    """Return whether a notification of `CHANGES_GROUP` concerns no other table than this one."""
+    name = f"{table}\0".encode()
+    return all(
+        attributes(body, len(netfilter_header())).get(_TABLE_NAME) == name
+        for kind, _, body in messages(notification)
+        if kind != _NEW_GENERATION  # it ends each transaction
+    )
 
 
 def parse_counters(listing: str) -> dict[str, int]:

@@ -56,3 +56,28 @@ def test_only_calls_of_tasks_are_accepted_before_the_owners_rules(
         "-A FORWARD -j REJECT --reject-with icmp-port-unreachable",
         "-A DOCKER-USER -i eth0 -j DROP",
     ]
+
+
+WAIT_FOR_CHANGES = """
+import asyncio, socket, subprocess
+from cluster.network.kernel.nftables import CHANGES_GROUP
+from cluster.network.netd_process import wait_for_changed_rules
+from cluster.system.netlink_socket import NETLINK_NETFILTER
+
+async def is_noticed(command):
+    kind = socket.SOCK_RAW | socket.SOCK_NONBLOCK
+    with socket.socket(socket.AF_NETLINK, kind, NETLINK_NETFILTER) as changes:
+        changes.bind((0, CHANGES_GROUP))
+        subprocess.run(command.split(), check=True)
+        waiting = asyncio.ensure_future(wait_for_changed_rules(changes))
+        await asyncio.wait([waiting], timeout=0.1)  # the notifications have arrived already
+        return not waiting.cancel()
+
+assert not asyncio.run(is_noticed("iptables-nft -t raw -A PREROUTING -d 192.0.2.1 -j DROP"))
+assert asyncio.run(is_noticed("iptables-nft -A FORWARD -j DROP"))
+assert asyncio.run(is_noticed("nft flush ruleset"))
+"""
+
+
+def test_the_engines_rules_for_each_container_cause_no_check_of_the_firewall() -> None:
+    run("unshare", "--net", sys.executable, "-c", WAIT_FOR_CHANGES)
