@@ -13,6 +13,12 @@ from stack.engine_api.path_records import Content
 MOST_NAMED: Final = 1000
 """A list of a comparison is cut off after so many paths."""
 
+COMPARE_TIMEOUT_S: Final = 300.0
+"""How long a manager waits for the node, which hashes the whole volume once after its start."""
+
+DIGEST_BYTES: Final = 8
+"""A node records and compares only so much of the SHA-256 of a file."""
+
 
 class Comparison(msgspec.Struct, frozen=True, kw_only=True, rename="pascal", omit_defaults=True):
     """What delivering the project's files would do; paths are relative to the volume's top.

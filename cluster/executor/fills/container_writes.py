@@ -10,13 +10,14 @@ extends the other's, as ``app.db-wal`` does ``app.db``. Such files may belong to
 
 import bisect
 import posixpath
-from collections import defaultdict
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
+from functools import cached_property
 from typing import Final, Literal, NamedTuple, Protocol
 
 from cluster.executor.fills.fill_record import (
     Delivered,
     Record,
+    by_directory,
     digest_of,
     directories_above,
     lies_in,
@@ -54,6 +55,9 @@ class VolumeView(Protocol):
     def has(self, path: str, delivered: Delivered) -> bool:
         """Whether what is at a path has the digest of `delivered`."""
 
+    def has_all(self, files: Mapping[str, Delivered]) -> bool:
+        """Whether `has` holds for each of some paths."""
+
     def names(self, directory: str) -> Iterator[tuple[str, Kind]]:
         """Yield the entries of a directory in any order, or nothing if it is not a directory."""
 
@@ -84,29 +88,29 @@ class ContainerWrites:
         self._mount_points = sorted(f"{one}/" for one in record.mounted | record.mount_points)
         self._their_directories: dict[str, bool] = {}
         self._surveys: dict[str, _Survey] = {}
-        self._recorded_in: defaultdict[str, list[str]] = defaultdict(list)
-        for path in filter(None, record.files):
-            self._recorded_in[parent_of(path)].append(path)
 
     def content(self, without: Collection[str] = ()) -> Content:
         """Return whether the volume is empty, has only delivered files ("given"), or is written.
 
         The paths in `without`, and all below them, are ignored.
         """
-        files = {p: one for p, one in self._record.files.items() if not lies_in(p, without)}
+        files = self._record.files
+        if without:
+            files = {path: one for path, one in files.items() if not lies_in(path, without)}
         has_found = any(one.source == "found" for one in files.values())
         if has_found or self._record.has_leftovers or self._volume.is_users_own:
             return "written"
         directories = [""]
         while directories:
             for path, kind in self._listed(directories.pop()):
-                if lies_in(path, without):
-                    continue
-                if self._is_made(path, kind):
-                    return "written"
+                if path not in files:
+                    if lies_in(path, without):
+                        continue
+                    if self._is_made(path, kind):
+                        return "written"
                 if kind == "directory":
                     directories.append(path)
-        if not all(self._volume.has(path, one) for path, one in files.items()):
+        if not self._volume.has_all(files):
             return "written"
         return "empty" if all(one.is_directory for one in files.values()) else "given"
 
@@ -170,9 +174,14 @@ class ContainerWrites:
                 if kind == "directory":
                     directories.append(path)
 
+    @cached_property
+    def _recorded_in(self) -> Mapping[str, list[str]]:
+        return by_directory(filter(None, self._record.files))
+
     def _listed(self, directory: str) -> Iterator[tuple[str, Kind]]:
+        inside = posixpath.join(directory, "")
         for name, kind in self._volume.names(directory):
-            path = posixpath.join(directory, name)
+            path = inside + name
             if path not in INSIDE_NAMES and not (name == CACHE and kind == "directory"):
                 yield path, kind
 
@@ -218,7 +227,7 @@ class ContainerWrites:
 
 def is_cache(path: str) -> bool:
     """Whether a path is a `CACHE`, or lies in one."""
-    return CACHE in path.split("/")
+    return CACHE in path and CACHE in path.split("/")
 
 
 def _named_after(path: str) -> list[str]:

@@ -7,20 +7,22 @@ Paths are relative to the volume's top directory, whose own path is "". A part i
 volume that a task delivers, with all below it.
 """
 
+import copy
 import hashlib
 import zlib
-from collections.abc import Collection, Iterator
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Final, Literal, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from cluster.executor.fills.file_access import Access, access_of
+from stack.engine_api.file_comparison import DIGEST_BYTES
 from stack.engine_api.project_files import DEEPEST, Entry, Origin, size_of
 
 MOST_RECORD_BYTES: Final = 32 << 20
 """Before compression; enough for 50,000 long paths that are all being replaced."""
-
-_DIGEST_BYTES: Final = 8
 
 Source = Literal["project", "first fill", "found"]
 """Who has put a file into the volume.
@@ -37,7 +39,7 @@ def digest_of(kind: str, content: bytes = b"") -> bytes:
 
 def short_digest(kind: str, sha256: bytes) -> bytes:
     """Return what `digest_of` does, for a content with this hash."""
-    return kind[:1].encode() + sha256[:_DIGEST_BYTES]
+    return kind[:1].encode() + sha256[:DIGEST_BYTES]
 
 
 DIRECTORY: Final = digest_of("directory")
@@ -109,6 +111,10 @@ class Record(msgspec.Struct, omit_defaults=True, tag_field="format", tag=2):
     users: set[tuple[int, str]] = set()  # who has been given access to which path
     has_leftovers: bool = False  # format 1 has files that its last archive did not have
 
+    def copy(self) -> Record:
+        """Return a record that can be changed without changing this one."""
+        return Record(*map(copy.copy, msgspec.structs.astuple(self)))
+
 
 class _DeliveredOfFormat1(NamedTuple):
     digest: bytes
@@ -141,10 +147,13 @@ def encoded(record: Record) -> bytes:
     Raises:
         ValueError: it could not be read back.
     """
-    plain = msgspec.msgpack.encode(record, order="deterministic")
+    # msgspec takes most of a second to order 20,000 paths, so the large members come ordered.
+    members: dict[str, Mapping[str, object]] = {"files": record.files, "pending": record.pending}
+    ordered = {name: _in_order(paths) for name, paths in members.items() if paths}
+    plain = msgspec.msgpack.encode(replace(record, **ordered), order="deterministic")
     if len(plain) > MOST_RECORD_BYTES:
         raise ValueError(f"the list of its files is larger than {MOST_RECORD_BYTES >> 20} MiB")
-    return zlib.compress(plain)
+    return zlib.compress(plain, zlib.Z_BEST_SPEED)
 
 
 def decoded(data: bytes) -> Record:
@@ -161,8 +170,10 @@ def decoded(data: bytes) -> Record:
 
 def is_inside(path: str) -> bool:
     """Whether a path names something below the top of a volume."""
-    names = path.split("/")
-    return "\0" not in path and len(names) <= DEEPEST and {"", ".", ".."}.isdisjoint(names)
+    if "\0" in path or path.count("/") >= DEEPEST:
+        return False
+    framed = f"/{path}/"
+    return "//" not in framed and "/./" not in framed and "/../" not in framed
 
 
 def lies_in(path: str, parts: Collection[str]) -> bool:
@@ -181,6 +192,24 @@ def directories_above(path: str) -> Iterator[str]:
     """Yield the directories between a path and the top, the nearest first."""
     while path := parent_of(path):
         yield path
+
+
+def by_directory(paths: Iterable[str]) -> dict[str, list[str]]:
+    """Group paths by the directories that have them."""
+    grouped = defaultdict(list)
+    for path in paths:
+        grouped[parent_of(path)].append(path)
+    return grouped
+
+
+def directories_of(paths: Iterable[str]) -> set[str]:
+    """Return the directories between any of some paths and the top."""
+    parents = set(map(parent_of, paths)) - {""}
+    return parents.union(*map(directories_above, parents))
+
+
+def _in_order(paths: Mapping[str, object]) -> msgspec.Raw:
+    return msgspec.Raw(msgspec.msgpack.encode({path: paths[path] for path in sorted(paths)}))
 
 
 def _of_format_1(old: _RecordOfFormat1) -> Record:

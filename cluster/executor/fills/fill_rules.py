@@ -19,7 +19,7 @@ containers have written there.
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import cached_property
-from typing import Final, NamedTuple
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
@@ -33,10 +33,12 @@ from cluster.executor.fills.fill_record import (
     Stamp,
     delivered,
     directories_above,
+    directories_of,
     is_inside,
     lies_in,
     parent_of,
 )
+from stack.engine_api.path_records import Content
 from stack.engine_api.project_files import Archive, Entry, Origin, Overwrite
 from stack.engine_api.volume_markers import INSIDE_NAMES
 
@@ -47,7 +49,7 @@ Changes = dict[str, Delivered | None]
 """What each path is to become; None is nothing."""
 
 
-class Delivery(NamedTuple):
+class Delivery(msgspec.Struct, frozen=True, dict=True):
     """The archive for the project's `path`, brought at the time `now` by the task with `stamp`.
 
     Without a stamp it counts as newer than all tasks, like a deployment that is yet to be made.
@@ -58,11 +60,22 @@ class Delivery(NamedTuple):
     stamp: Stamp | None = None
     now: int = 0
 
+    @cached_property
+    def entries(self) -> Mapping[str, Entry]:
+        """The entries of the archive, as `files_of` gives them."""
+        return files_of(self.archive.entries, self.path)
+
+    @cached_property
+    def files(self) -> Mapping[str, Delivered]:
+        """What each of the `entries` is once it has been delivered."""
+        return {path: delivered(entry) for path, entry in self.entries.items()}
+
 
 class DeliveryPlan(msgspec.Struct, kw_only=True):
     """What a delivery does, and the `record` after that; the lists are those of a `Comparison`.
 
     Attributes:
+        content: what the volume had, if the plan depended on that.
         changes: what is to be written or removed.
         forced: the paths that are changed whatever a container does meanwhile.
         blocked: the withheld changes with an obstacle. The others are withheld along with them.
@@ -70,6 +83,7 @@ class DeliveryPlan(msgspec.Struct, kw_only=True):
     """
 
     record: Record
+    content: Content = ""
     changes: Changes = {}
     forced: Collection[str] = ()
     blocked: list[str] = []
@@ -94,6 +108,14 @@ class DeliveryPlan(msgspec.Struct, kw_only=True):
 def plan_of(record: Record, volume: VolumeView, delivery: Delivery) -> DeliveryPlan:
     """Return what a delivery does to a volume; it changes none of its arguments."""
     return _Planner(record, volume, delivery).plan()
+
+
+def lacking_files(record: Record, delivery: Delivery) -> list[str]:
+    """Return the files of a record that a delivery lacks; no file of the volume is looked at."""
+    parts = delivery.archive.parts or ("",)
+    lacking = record.files.keys() - delivery.entries.keys() - record.mounted
+    files = (path for path in lacking if not record.files[path].is_directory)
+    return sorted(path for path in files if lies_in(path, parts))
 
 
 def files_of(entries: Iterable[Entry], top: str) -> dict[str, Entry]:
@@ -121,9 +143,9 @@ class _Planner:
         self._volume = volume
         self._delivery = delivery
         self._parts = set(delivery.archive.parts) or {""}
-        self._above_parts = {""}.union(*map(directories_above, self._parts))
+        self._above_parts = {""} | directories_of(self._parts)
         self._later_parts = {part for part, last in record.stamps.items() if self._is_before(last)}
-        self._entries = files_of(delivery.archive.entries, delivery.path)
+        self._entries = delivery.entries
         self._wanted = self._wanted_files()
         self._files = dict(record.files)
         self._before = ContainerWrites(record, volume)
@@ -146,7 +168,7 @@ class _Planner:
         self._accept_nothing_beside_conflicts()
         self._keep_needed_directories()
         self._plan.record = self._new_record()
-        implied = set().union(*map(directories_above, self._plan.changed))
+        implied = directories_of(self._plan.changed)
         self._plan.changed = sorted(set(self._plan.changed) - implied)
         self._plan.removed.sort()
         self._plan.overwritten = sorted(self._overwritten)
@@ -161,11 +183,14 @@ class _Planner:
         return (is_needed or lies_in(path, self._parts)) and not lies_in(path, self._later_parts)
 
     def _wanted_files(self) -> dict[str, Delivered]:
-        wanted = {p: delivered(one) for p, one in self._entries.items() if self._is_in_scope(p)}
+        wanted = dict(self._delivery.files)
+        if "" not in self._parts or self._later_parts:
+            wanted = {path: one for path, one in wanted.items() if self._is_in_scope(path)}
         tracked = (path for path, one in wanted.items() if one.origin == "tracked")
-        for path in wanted.keys() & set().union(*map(directories_above, tracked)):
+        for path in wanted.keys() & directories_of(tracked):
             wanted[path] = wanted[path]._replace(origin="tracked")
-        for path in wanted.keys() & self._record.files.keys():
+        with_owner = (path for path, one in wanted.items() if one.access.owner is not None)
+        for path in self._record.files.keys() & with_owner:
             last = self._record.files[path].access
             access = wanted[path].access
             if last.is_private and last.owner is None and access.goes_to_user:
@@ -236,6 +261,8 @@ class _Planner:
         differences: Changes = {}
         for path, wanted in self._wanted.items():
             last = self._files.get(path)
+            if last == wanted:
+                continue
             if last is not None and wanted.origin and not self._is_committed_data(path):
                 self._files[path] = last._replace(origin=wanted.origin)
             if last is None or last.digest != wanted.digest:
@@ -267,7 +294,8 @@ class _Planner:
 
     @cached_property
     def _is_unwritten(self) -> bool:
-        return self._before.content() != "written"
+        self._plan.content = self._before.content()
+        return self._plan.content != "written"
 
     @cached_property
     def _is_rest_unwritten(self) -> bool:
@@ -284,7 +312,7 @@ class _Planner:
             if wanted and not wanted.is_directory and self._has_already(path, wanted)
         }
         self._plan.changed += (p for p, one in accepted.items() if self._is_worth_a_start(p, one))
-        for path in set().union(*map(directories_above, accepted)):
+        for path in directories_of(accepted):
             wanted = changes.get(path)
             if wanted and self._has_already(path, wanted):
                 accepted[path] = wanted

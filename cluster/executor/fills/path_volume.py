@@ -15,7 +15,7 @@ from cluster.engine.volume_directory import prepare_for_task
 from cluster.executor.fills.container_users import User
 from cluster.executor.fills.file_access import Owner
 from cluster.executor.fills.fill_record import Stamp, delivered
-from cluster.executor.fills.fill_rules import Delivery, DeliveryPlan, files_of
+from cluster.executor.fills.fill_rules import Delivery, DeliveryPlan
 from cluster.executor.fills.volume_changes import Opener, inline_content
 from cluster.executor.fills.volume_files import VolumeFiles, locked_volume
 from cluster.executor.fills.volume_owners import VolumeOwners
@@ -63,7 +63,7 @@ class PathVolume(NamedTuple):
             OSError: the volume cannot be written.
             ClusterError: its directory is gone, or the contents cannot be fetched.
         """
-        files = files_of(supply.delivery.archive.entries, supply.delivery.path)
+        files = supply.delivery.entries
         prepare_for_task(self.top)
         with locked_volume(self.top, self.root) as volume:
             for use in uses:

@@ -39,10 +39,11 @@ class RecordPlace:
             self._stored = (
                 self._path_outside().read_bytes() if tree.is_users_own else self._read_with_data()
             )
+        self._record = decoded(self._stored)
 
     def read(self) -> Record:
         """Return the stored record, an empty one for none."""
-        return decoded(self._stored)
+        return self._record.copy()
 
     def save(self, record: Record) -> None:
         """Store a record where containers do not see it, unless it is there already.
@@ -50,7 +51,7 @@ class RecordPlace:
         Raises:
             OSError: it has changed, and cannot be written.
         """
-        if record != self.read():
+        if record != self._record:
             try:
                 data = encoded(record)
             except ValueError as error:
@@ -59,6 +60,7 @@ class RecordPlace:
                 self._store_inside(data)  # an empty volume must stay empty
             os.fsync(self._tree.top)
             self._stored = data
+            self._record = record.copy()
         elif self._has_file_inside():
             with contextlib.suppress(OSError):  # tasks must restart on a full disk too
                 self._store_unseen(self._stored)

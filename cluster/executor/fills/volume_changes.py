@@ -16,7 +16,13 @@ from typing import BinaryIO, Final
 
 from cluster.executor.fills.file_access import Owner
 from cluster.executor.fills.fill_record import Delivered, directories_above, parent_of
-from cluster.executor.fills.volume_tree import ENTER, VolumeTree, name_of, unless_gone
+from cluster.executor.fills.volume_tree import (
+    ENTER,
+    VolumeTree,
+    name_of,
+    remember_written,
+    unless_gone,
+)
 from cluster.system import libc
 from cluster.system.durable_files import closing_descriptor
 from stack.engine_api.project_files import Entry
@@ -55,6 +61,7 @@ class Staging:
         self._directory = directory
         self._root = root
         self._names: dict[str, str] = {}
+        self._written: dict[str, os.stat_result] = {}  # by the names of regular files
         self._unsynced: list[str] = []
 
     def __contains__(self, path: str) -> bool:
@@ -74,6 +81,8 @@ class Staging:
             open_content(entry) as content,
         ):
             shutil.copyfileobj(content, file)
+            file.flush()
+            self._written[name] = os.fstat(file.fileno())
         self._unsynced.append(name)
 
     def sync(self) -> None:
@@ -95,10 +104,17 @@ class Staging:
                 self._set_access(descriptor, path, wanted, last, present)
             return
         name = self._names[path]
-        if not stat.S_ISLNK(os.lstat(name, dir_fd=self._directory).st_mode):
-            is_regular = present is not None and stat.S_ISREG(present.st_mode)
-            with VolumeTree(self._directory).opened(name) as descriptor:
-                self._set_access(descriptor, path, wanted, last, present if is_regular else None)
+        if stat.S_ISLNK(os.lstat(name, dir_fd=self._directory).st_mode):
+            self._move(name, path)
+            return
+        is_regular = present is not None and stat.S_ISREG(present.st_mode)
+        with VolumeTree(self._directory).opened(name) as descriptor:
+            self._set_access(descriptor, path, wanted, last, present if is_regular else None)
+            self._move(name, path)
+            if name in self._written:
+                remember_written(self._written[name], os.fstat(descriptor), wanted.digest)
+
+    def _move(self, name: str, path: str) -> None:
         with self._tree.parent(path) as (directory, last_name):
             os.rename(name, last_name, src_dir_fd=self._directory, dst_dir_fd=directory)
 

@@ -26,7 +26,7 @@ from cluster.executor.fills.fill_record import (
     delivered,
     parent_of,
 )
-from cluster.executor.fills.fill_rules import Delivery, DeliveryPlan, files_of, plan_of
+from cluster.executor.fills.fill_rules import Delivery, DeliveryPlan, lacking_files, plan_of
 from cluster.executor.fills.record_places import RecordPlace
 from cluster.executor.fills.volume_changes import (
     Opener,
@@ -64,7 +64,7 @@ def compare(top: Path, archive: Archive, path: str) -> Comparison:
         untracked = [path for path, one in plan.untracked.items() if not files.tree.has(path, one)]
         never_sent = [path for path in plan.blocked if _was_never_sent(files, path)]
         return Comparison(
-            content=files.content(),
+            content=plan.content or files.content(),
             changed=_shown(plan.changed),
             removed=_shown(plan.removed),
             kept=_shown(plan.kept),
@@ -75,6 +75,12 @@ def compare(top: Path, archive: Archive, path: str) -> Comparison:
             overwritten=_shown(plan.overwritten),
             place=files.tree.place if archive.overwrite else "",
         )
+
+
+def compare_names(top: Path, archive: Archive, path: str) -> Comparison:
+    """Return only what a delivery would remove from a volume that containers cannot write to."""
+    with _locked(top, fcntl.LOCK_SH), _opened(top, Owner()) as files:
+        return Comparison(removed=_shown(lacking_files(files.record, Delivery(archive, path))))
 
 
 @contextlib.contextmanager
@@ -126,11 +132,10 @@ class VolumeFiles:
         """Bring in the project's files, and return what was done and what was not."""
         plan = plan_of(self.record, self.tree, delivery)
         if plan.changes:
-            entries = files_of(delivery.archive.entries, delivery.path)
             with staging_in(self.tree, self._root) as staging:
                 while lacking := self._unstaged_files(plan, staging):
                     for path in lacking:
-                        staging.add(path, entries[path], open_content)
+                        staging.add(path, delivery.entries[path], open_content)
                     staging.sync()
                     plan = plan_of(self.record, self.tree, delivery)  # containers went on meanwhile
                 self._carry_out(plan, staging)

@@ -12,11 +12,17 @@ import os
 import stat
 import struct
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import BinaryIO, Final
 
 from cluster.executor.fills.container_writes import Kind
-from cluster.executor.fills.fill_record import DIRECTORY, Delivered, digest_of, short_digest
+from cluster.executor.fills.fill_record import (
+    DIRECTORY,
+    Delivered,
+    by_directory,
+    digest_of,
+    short_digest,
+)
 from cluster.model.units import SECOND_NS
 from cluster.system.durable_files import closing_descriptor
 from stack.engine_api.project_files import MOST_BYTES
@@ -27,6 +33,8 @@ NOT_THERE: Final = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENAMETOOLONG
 _REMEMBERED_FILES: Final = 300_000
 _SETTLED_NS: Final = 2 * SECOND_NS
 """File systems round times, so a file that has just changed may do so again with the same time."""
+
+_VERSION: Final = struct.Struct("QQqqQ")
 
 _digests: dict[bytes, bytes] = {}
 """By `_version_of` a file, for all volumes of this node."""
@@ -51,8 +59,24 @@ class VolumeTree:
     def has(self, path: str, delivered: Delivered) -> bool:
         """Whether a path is as it was delivered; a file of another size is not read."""
         status = self.status(path)
-        if status is None:
+        return status is not None and self._is_as_delivered(path, status, delivered)
+
+    def has_all(self, files: Mapping[str, Delivered]) -> bool:
+        """Whether some paths are as they were delivered; each directory is opened once."""
+        try:
+            for paths in by_directory(files).values():
+                with self.parent(paths[0]) as (directory, _):
+                    for path in paths:
+                        status = os.lstat(path.rpartition("/")[2] or ".", dir_fd=directory)
+                        if not self._is_as_delivered(path, status, files[path]):
+                            return False
+        except OSError as error:
+            if error.errno not in NOT_THERE:
+                raise
             return False
+        return True
+
+    def _is_as_delivered(self, path: str, status: os.stat_result, delivered: Delivered) -> bool:
         if stat.S_ISDIR(status.st_mode):
             return delivered.is_directory
         if delivered.size_bytes is None:
@@ -158,17 +182,34 @@ def unless_gone() -> Iterator[None]:
             raise
 
 
+def remember_written(written: os.stat_result, placed: os.stat_result, digest: bytes) -> None:
+    """Note the digest of a file that this process has `written` and then `placed` in a volume.
+
+    If the file system's clock has moved in between, a container's write gives the file a new mtime.
+    Otherwise the file is hashed when it is needed.
+    """
+    is_untouched = (placed.st_mtime_ns, placed.st_size) == (written.st_mtime_ns, written.st_size)
+    if is_untouched and placed.st_ctime_ns > written.st_mtime_ns:
+        _remember(placed, digest)
+
+
 def _digest_of_file(descriptor: int, status: os.stat_result) -> bytes:
     is_settled = time.time_ns() - status.st_ctime_ns > _SETTLED_NS
     with open(name_of(descriptor), "rb") as file:  # noqa: PTH123
         digest = short_digest("file", hashlib.file_digest(file, "sha256").digest())
     if is_settled:
-        if len(_digests) >= _REMEMBERED_FILES:
-            _digests.clear()
-        _digests[_version_of(status)] = digest
+        _remember(status, digest)
     return digest
+
+
+def _remember(status: os.stat_result, digest: bytes) -> None:
+    if len(_digests) >= _REMEMBERED_FILES:
+        _digests.clear()
+    _digests[_version_of(status)] = digest
 
 
 def _version_of(status: os.stat_result) -> bytes:
     """Return a key that changes whenever a file does: nothing can set a file's ctime back."""
-    return struct.pack("QQqq", status.st_dev, status.st_ino, status.st_size, status.st_ctime_ns)
+    # A container can set an mtime that does not fit into 64 bits.
+    mtime_ns = status.st_mtime_ns % 2**64
+    return _VERSION.pack(status.st_dev, status.st_ino, status.st_size, status.st_ctime_ns, mtime_ns)

@@ -45,11 +45,10 @@ from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup, results_of
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction
-from stack.engine_api.file_comparison import Comparison
+from stack.engine_api.file_comparison import COMPARE_TIMEOUT_S, Comparison
 
 SIZES_TIMEOUT_S: Final = 60.0
 REMOVE_TIMEOUT_S: Final = 60.0
-COMPARE_TIMEOUT_S: Final = 300.0
 PART_BYTES: Final = 256 << 10
 KEPT_JOBS: Final = 100
 MAX_CHUNKS: Final = 8

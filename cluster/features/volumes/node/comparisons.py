@@ -30,6 +30,7 @@ AT_ONCE: Final = 2
 
 class _Request(msgspec.Struct, rename="pascal"):
     archive: bytes
+    only_names: bool = False  # the archive has no digests, and only `removed` is asked for
 
 
 class Comparisons:
@@ -53,14 +54,17 @@ class Comparisons:
 
 
 def _compared(root: Path, body: bytes, path: str) -> Comparison:
-    return volume_files.compare(root, _archive_in(body), path)
-
-
-def _archive_in(body: bytes) -> Archive:
     with InvalidArgument.wraps("Archive", ValueError, zlib.error, RecursionError):
-        packed = msgspec.json.decode(body, type=_Request).archive
-        stream = zlib.decompressobj()
-        data = stream.decompress(packed, MOST_MIB << 20)
-        if not stream.eof:
-            raise ValueError(f"it is incomplete, or takes more than {MOST_MIB} MiB")
-        return unpack_archive(data, MOST_ENTRIES)
+        request = msgspec.json.decode(body, type=_Request)
+        archive = _archive_in(request.archive)
+    if request.only_names:
+        return volume_files.compare_names(root, archive, path)
+    return volume_files.compare(root, archive, path)
+
+
+def _archive_in(packed: bytes) -> Archive:
+    stream = zlib.decompressobj()
+    data = stream.decompress(packed, MOST_MIB << 20)
+    if not stream.eof:
+        raise ValueError(f"it is incomplete, or takes more than {MOST_MIB} MiB")
+    return unpack_archive(data, MOST_ENTRIES)

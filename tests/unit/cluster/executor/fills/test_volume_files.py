@@ -25,7 +25,9 @@ from cluster.executor.fills.fill_record import (
 )
 from cluster.executor.fills.fill_rules import Delivery
 from cluster.executor.fills.path_volume import PathVolume, Supply, Use
-from cluster.executor.fills.volume_files import content_of
+from cluster.executor.fills.volume_changes import Staging
+from cluster.executor.fills.volume_files import compare_names, content_of
+from cluster.system.durable_files import open_directory
 from stack.engine_api.project_files import Archive, Entry, Stored
 from stack.engine_api.volume_markers import RECORD_ATTRIBUTE
 from tests.unit.cluster.executor.path_volumes import (
@@ -141,6 +143,38 @@ def test_a_file_is_read_once_until_it_changes_even_if_it_keeps_its_size_and_time
     write(top, {"a": "2" * 2**20})
     os.utime(top / "a", ns=(times.st_atime_ns, times.st_mtime_ns))
     assert content_of(top) == "written"
+
+
+def test_a_delivery_reads_no_file_that_an_earlier_one_has_written(
+    top: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Staging, "sync", lambda _: time.sleep(0.02))  # the clock moves on
+    deliver(top, {"a": "1", "d/b": "1"})
+    with monkeypatch.context() as patched:
+        patched.delattr(volume_tree, "_digest_of_file")
+        assert deliver(top, {"a": "2", "d/b": "1"}, 2).changed == ["a"]
+        assert content_of(top) == "given"
+    write(top, {"a": "3"})
+    assert content_of(top) == "written"
+
+
+def test_a_file_that_is_placed_as_soon_as_it_is_written_is_not_taken_on_trust(top: Path) -> None:
+    write(top, {"a": "container's"})
+    status = (top / "a").stat()
+    same_tick = os.stat_result(status, {"st_mtime_ns": status.st_ctime_ns})
+    wanted = delivered(Entry("data", "a", "file", b"the project"))
+    volume_tree.remember_written(same_tick, status, wanted.digest)
+    with open_directory(top) as descriptor:
+        assert not volume_tree.VolumeTree(descriptor).has("a", wanted)
+
+
+def test_the_names_that_would_go_are_found_without_a_look_at_the_files(
+    top: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    deliver(top, {"a": "1", "d/b": "1", "e/c": "1"})
+    monkeypatch.delattr(volume_tree.VolumeTree, "_is_as_delivered")
+    assert compare_names(top, archive({"a": ""}), "data").removed == ("d/b", "e/c")
+    assert compare_names(top, archive({}, parts=("e",)), "data").removed == ("e/c",)
 
 
 def test_a_record_holds_50000_long_paths_that_are_all_being_replaced() -> None:
