@@ -60,6 +60,9 @@ NEWEST_API = (1, 50)
 _NEWEST_PREFIX = f"/v{NEWEST_API[0]}.{NEWEST_API[1]}"
 _PING = Request("GET", "/_ping", is_versioned=False)
 
+_MAX_PIPELINED_OF_0_7 = 30
+"""stackd 0.7 may never answer further requests that have arrived together with so many."""
+
 OUTAGE_S = TIMEOUT_S
 """A manager that restarts is back within this time. A request that has timed out has used it up."""
 
@@ -540,7 +543,7 @@ class Connection:
             if self._socket is None:
                 self._socket = open_socket(self.endpoint)
             self._socket.settimeout(self.timeout_s)
-            for response, data in exchange_all(self._socket, messages):
+            for response, data in self._responses(self._socket, messages):
                 self._note_headers(requests[number], response.headers)
                 number += 1
                 is_reusable = number == len(requests) and response.is_kept_open
@@ -555,6 +558,19 @@ class Connection:
             if not is_reusable:
                 self.close()  # the rest of the responses must not be read by the next request
 
+    def _responses(
+        self, opened: socket, messages: Sequence[Message]
+    ) -> Iterator[tuple[Response, bytes]]:
+        size = _MAX_PIPELINED_OF_0_7 if self._may_be_older else len(messages)
+        for start in range(0, len(messages), size):
+            group = messages[start : start + size]
+            answered = 0
+            for response, data in exchange_all(opened, group):
+                answered += 1
+                yield response, data
+            if answered < len(group) or not response.is_kept_open:
+                return
+
     def _message(self, request: Request, prefix: str) -> Message:
         target = prefix + request.target if request.is_versioned else request.target
         headers = self._all_headers(dict(request.headers))
@@ -564,7 +580,8 @@ class Connection:
         return {**self.endpoint.headers, **self.default_headers, **own_headers}
 
     def _note_headers(self, request: Request, headers: Mapping[str, str]) -> None:
-        self._offered_version = headers.get("api-version")
+        if request == _PING or "api-version" in headers:  # a streamed response names none
+            self._offered_version = headers.get("api-version")
         self._date = headers.get("date", "")
         self._date_at_s = time.monotonic()
         if request == _PING:

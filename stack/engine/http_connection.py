@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 
 MAX_HEAD_BYTES: Final = 64 * 1024
 _CHUNK_BYTES: Final = 64 * 1024
+_SENT_AT_ONCE_BYTES: Final = 1 << 20  # the socket's time limit is for each call, on slow links too
 _MAX_UNANSWERED_BYTES: Final = 64 * 1024
 """Sockets hold so many bytes of requests, also while the server waits to send a large response."""
 
@@ -82,7 +83,8 @@ def exchange_all(opened: Stream, messages: Iterable[Message]) -> Iterator[tuple[
     The errors are those of `exchange`.
     """
     for protocols, data in _batches(messages):
-        opened.sendall(data)
+        for start in range(0, len(data), _SENT_AT_ONCE_BYTES):
+            opened.sendall(data[start : start + _SENT_AT_ONCE_BYTES])
         surplus = b""
         for protocol in protocols:
             response = Response(protocol, opened, surplus)
@@ -94,18 +96,24 @@ def exchange_all(opened: Stream, messages: Iterable[Message]) -> Iterator[tuple[
 
 
 def _batches(messages: Iterable[Message]) -> Iterator[tuple[list[h11.Connection], bytes]]:
-    """Encode requests, and group them so that sending a group cannot wait for its responses."""
+    """Encode requests, and group them so that sending a group cannot wait for its responses.
+
+    The response to an upload of bytes is a short receipt, so any request may follow uploads.
+    """
     protocols: list[h11.Connection] = []
     batch = b""
+    has_only_uploads = True
     for message in messages:
         protocol = h11.Connection(h11.CLIENT, MAX_HEAD_BYTES)
         data = _encoded(protocol, message)
-        if protocols and len(batch) + len(data) > _MAX_UNANSWERED_BYTES:
+        if not has_only_uploads and len(batch) + len(data) > _MAX_UNANSWERED_BYTES:
             yield protocols, batch
             protocols = []
             batch = b""
+            has_only_uploads = True
         protocols.append(protocol)
         batch += data
+        has_only_uploads &= message.headers.get("Content-Type") == "application/octet-stream"
     yield protocols, batch
 
 

@@ -54,4 +54,9 @@ class _HttpProtocol(web.RequestHandler):
     ) -> tuple[web.StreamResponse, bool]:
         if not resp.prepared:
             self.add_headers(resp)
-        return await super().finish_response(request, resp, start_time)
+        finished = await super().finish_response(request, resp, start_time)
+        if request.content.is_eof():
+            # After a body that came in parts, aiohttp 3.14 stops parsing at the 31st pipelined
+            # request, and goes on only when more data arrives.
+            self.data_received(b"")
+        return finished

@@ -6,8 +6,9 @@ from functools import partial
 
 import pytest
 
-from stack.engine import early_responses
+from stack.engine import early_responses, http_connection
 from stack.engine.client import EngineClient
+from stack.engine.http_connection import Message
 from stack.errors import Conflict, LateResponse, NotFound, Unavailable
 from tests.support.round_trips import RoundTrips
 from tests.unit.stack.engine_server import EngineServer, Failure, serving
@@ -71,6 +72,14 @@ def test_many_requests_with_large_responses_do_not_block_each_other(client, serv
         calls[0]()
         server.nodes = []
         assert len(calls[-1]()) == 1
+
+
+def test_large_uploads_do_not_wait_for_each_other():
+    upload = Message("POST", "/", {"Content-Type": "application/octet-stream"}, bytes(1 << 20))
+    read = Message("GET", "/", {}, None)
+    messages = [one._replace(headers={**one.headers, "Host": "h"}) for one in (upload, read)]
+    batches = http_connection._batches([messages[0], *messages, *messages])
+    assert [len(protocols) for protocols, _ in batches] == [3, 2]
 
 
 def test_a_server_of_an_older_version_gets_the_reads_again_together(client, server, trips):
