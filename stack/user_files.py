@@ -54,6 +54,12 @@ class _Pipes:
 _pipes = _Pipes()
 
 
+def users_cache() -> str:
+    """Return the directory in which the client keeps what it can fetch or compute again."""
+    caches = os.environ.get("XDG_CACHE_HOME") or "~/.cache"
+    return os.path.expanduser(f"{caches}/stackyard")
+
+
 def begin_command(announce: Callable[[str], None], *, skips_pipes: bool) -> None:
     """Forget the pipes of an earlier command. `announce` is told when a pipe is awaited.
 

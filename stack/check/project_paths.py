@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from stack.compose.loader import Loaded
 from stack.project_files.cluster import NoCluster
 from stack.project_files.decision import decide
-from stack.project_files.disk import ProjectDisk
+from stack.project_files.disk import project_disk
 from stack.project_files.facts import Facts
 from stack.project_files.first_fill_limit import FIRST_FILL, by_hand, too_large
 from stack.project_files.layout import Layout, Level, Note
@@ -18,9 +18,10 @@ from stack.project_files.mounting import mounted
 
 def first_deployed(loaded: Loaded) -> tuple[Loaded, list[Note]]:
     """Return the project with what its paths become, and the notes on those paths."""
-    disk = ProjectDisk(loaded.directory, loaded.root.mark.file)
-    layout = Layout(loaded.compose, loaded.directory, disk, NoCluster(), Facts(), loaded.choices)
-    decide(layout)
+    with project_disk(loaded) as disk:
+        compose = loaded.compose
+        layout = Layout(compose, loaded.directory, disk, NoCluster(), Facts(), loaded.choices)
+        decide(layout)
     return as_laid_out(loaded, layout)
 
 

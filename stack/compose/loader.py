@@ -89,6 +89,7 @@ class Loaded(msgspec.Struct, frozen=True):
     named_files: tuple[NamedFile, ...] = ()
     losses: tuple[Loss, ...] = ()  # that a deployment has to accept
     reading: Reading | None = None
+    is_only_shown: bool = False  # so its large paths need not be packed
 
 
 def load(

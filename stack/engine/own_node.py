@@ -50,7 +50,7 @@ def own_node(client: EngineClient, paths: Iterable[str]) -> OwnNode | None:
             break
     body = {"Paths": list(identities), "Identities": identities, "Hostname": socket.gethostname()}
     try:
-        nodes = client.request("POST", "/stackyard/paths", body=body)["Nodes"]
+        nodes = client.request("POST", "/stackyard/paths", body=body, changes_nothing=True)["Nodes"]
     except NotFound:
         return None
     if not nodes:

@@ -17,11 +17,11 @@ from typing import Final, NamedTuple, Self
 
 from stack.engine_api.releases import is_too_old, too_old
 from stack.errors import UsageError
-from stack.hosts.building.cache import users_cache
 from stack.hosts.building.errors import BuildError
 from stack.hosts.building.own_code import ROOT, OwnCode, running_code
 from stack.hosts.building.target import ARCHITECTURES
 from stack.hosts.host import Host, HostError
+from stack.user_files import users_cache
 from stack.version import package_version
 lazy from stack.hosts.building.assembly import archive_for_hosts  # most commands build nothing
 
@@ -171,7 +171,8 @@ class Packages:
     def _build(self, architecture: str) -> Package:
         archive = Path(self._scratch.name, f"{architecture}.tar.gz")
         code = self._code
-        archive.write_bytes(archive_for_hosts(code, code.lock, architecture, users_cache()))
+        cache = Path(users_cache())
+        archive.write_bytes(archive_for_hosts(code, code.lock, architecture, cache))
         return _read(archive)
 
     def _archive(self, package: Package) -> Path:

@@ -6,15 +6,31 @@ A delivery brings the project's files into the volume that holds a writable path
 """
 
 from collections.abc import Collection, Sequence
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from stack.engine_api.file_comparison import Comparison
 from stack.engine_api.project_files import Archive
 from stack.project_files.facts import Node
 
 
-class NodeAway(Exception):
-    """The node of a volume does not answer."""
+class Question(NamedTuple):
+    """Asks what delivering an archive for the project's `path` would change in a volume.
+
+    With `only_names` it asks only which files would be removed, and the node reads no file.
+    """
+
+    volume: str
+    path: str
+    archive: Archive
+    only_names: bool = False
+
+
+class NodeAway:
+    """The answer if the node of a volume does not respond."""
+
+
+type Answer = Comparison | NodeAway | None
+"""None means that no node has the volume, or that the deploy token may not ask."""
 
 
 class Cluster(Protocol):
@@ -35,14 +51,8 @@ class Cluster(Protocol):
         """Return why a node takes no tasks with these constraints; "" if it does."""
         ...
 
-    def compare(self, volume: str, path: str, archive: Archive, /) -> Comparison | None:
-        """Return what delivering an archive would change in a volume.
-
-        Returns None if no node has the volume, or if the deploy token may not ask.
-
-        Raises:
-            NodeAway: its node does not answer.
-        """
+    def compare(self, questions: Sequence[Question], /) -> list[Answer]:
+        """Return the answers to some questions, in their order; all take one round trip."""
         ...
 
     def sent_files(self, path: str, /) -> Collection[str]:
@@ -65,9 +75,9 @@ class NoCluster:
         """Return that nothing speaks against a node."""
         return ""
 
-    def compare(self, _volume: str, _path: str, _archive: Archive, /) -> Comparison | None:
-        """Return None, as no node has the volume."""
-        return None
+    def compare(self, questions: Sequence[Question], /) -> list[Answer]:
+        """Return None for each, as no node has a volume."""
+        return [None for _ in questions]
 
     def sent_files(self, _path: str, /) -> Collection[str]:
         """Return that no service has any."""

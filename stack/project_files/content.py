@@ -3,14 +3,14 @@
 A path that is too large for a secret is cut into encrypted blobs, which the managers store.
 """
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping
 from typing import Final, Literal, Protocol
 
 import msgspec
 
 from stack.engine_api.host_paths import PLACEHOLDERS
 from stack.engine_api.packs import MOST_PATH_BYTES, MOST_PATH_ENTRIES
-from stack.engine_api.project_files import MOST_BYTES, MOST_ENTRIES, Entry, Overwrite
+from stack.engine_api.project_files import MOST_BYTES, MOST_ENTRIES, Archive, Entry
 
 Kind = Literal["missing", "file", "directory", "special"]
 
@@ -146,15 +146,8 @@ class Disk(Protocol):
         """Whether the readable files of a path are beyond some limits; none is opened."""
         ...
 
-    def packed(
-        self,
-        stack: str,
-        local: str,
-        entries: Sequence[Entry],
-        parts: tuple[str, ...] = (),
-        overwrite: Overwrite | None = None,
-    ) -> Packed:
-        """Pack entries of the path `local` that have `stored`, as `packing.packed` does."""
+    def packed(self, stack: str, local: str, archive: Archive) -> Packed:
+        """Pack the entries of the path `local` that have `stored`, as `packing.packed` does."""
         ...
 
     def has_untracked(self, path: str, without: Collection[str], since_ns: int = 0) -> bool:
@@ -163,6 +156,10 @@ class Disk(Protocol):
         Without git every file counts, and so does a directory that cannot be read. Placeholders and
         Python's caches do not count.
         """
+        ...
+
+    def is_in_checkout(self, path: str) -> bool:
+        """Whether a path lies in a checkout; elsewhere `ignore_rules` finds none."""
         ...
 
     def ignore_rules(self, path: str, names: Collection[str]) -> Mapping[str, str]:

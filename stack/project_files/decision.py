@@ -73,8 +73,7 @@ def decide(layout: Layout) -> None:
     _check_choices(layout)
     for local, held in layout.volumes():
         layout.data[local] = with_keys(layout, local, held)
-    for local, held in layout.volumes():
-        plan_deliveries(layout, local, held)
+    plan_deliveries(layout)
     for use in (one for one in layout.uses if one.is_enabled):
         held_by = layout.data.get(layout.holder_of(use.local))
         if isinstance(held_by, OnHost):

@@ -12,18 +12,18 @@ means the files that are not known to be untracked by git: only these may arrive
 have written to the volume.
 """
 
-import contextlib
 import hashlib
 import posixpath
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import starmap
 from shlex import quote
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
 
 from stack.engine_api.content_digest import content_digest
-from stack.engine_api.file_comparison import Comparison
+from stack.engine_api.file_comparison import DIGEST_BYTES, Comparison
 from stack.engine_api.host_paths import is_within, normal_path, overlap
 from stack.engine_api.losses import Loss
 from stack.engine_api.project_files import (
@@ -32,10 +32,11 @@ from stack.engine_api.project_files import (
     Archive,
     Entry,
     Overwrite,
+    Stored,
     pack_archive,
 )
 from stack.engine_api.volume_markers import OUTDATED_FILES
-from stack.project_files.cluster import NodeAway
+from stack.project_files.cluster import Answer, NodeAway, Question
 from stack.project_files.content import LARGE, LARGE_READ_ONLY, WRITABLE, Content, Limits
 from stack.project_files.facts import Fill
 from stack.project_files.ignored_files import check_read_only, check_removed
@@ -50,6 +51,7 @@ from stack.project_files.line_ends import say_broken_scripts
 from stack.project_files.names import archive_key
 from stack.project_files.node_files import check_replaced, node_labels
 from stack.project_files.own_node import has_others_data, holds_data
+from stack.project_files.packing import stand_in
 from stack.project_files.two_places import FOR_EVER, passed_over_until
 from stack.project_files.use_index import upwards
 from stack.project_files.uses import Use
@@ -66,12 +68,14 @@ _KEPT_IN_VOLUME: Final = "are kept in volumes"
 _Parts = tuple[str, ...]
 
 
-def plan_deliveries(layout: Layout, local: str, held: InVolume) -> None:
-    """Add to a layout what each service brings to a volume."""
-    plan = _Plan(layout, local, held)
-    for parts, services in _services_by_parts(layout, local).items():
-        plan.deliver(parts, services)
-    plan.say()
+def plan_deliveries(layout: Layout) -> None:
+    """Add to a layout what each service brings to each volume; the nodes are asked all at once."""
+    plans = [_Plan(layout, local, held) for local, held in layout.volumes()]
+    questions = [question for plan in plans for question in plan.questions]
+    answers = iter(layout.cluster.compare(questions))
+    for plan in plans:
+        plan.deliver(answers)
+        plan.say()
 
 
 def _services_by_parts(layout: Layout, local: str) -> dict[_Parts, list[str]]:
@@ -84,6 +88,27 @@ def _services_by_parts(layout: Layout, local: str) -> dict[_Parts, list[str]]:
     for service, parts in seen.items():
         found.setdefault(() if "" in parts else tuple(sorted(parts)), []).append(service)
     return found
+
+
+class _Offer(NamedTuple):
+    """The archive `key` for the `services` that mount the same parts of a volume.
+
+    `running` has the archives that it would replace. If these are `is_settled`, they stay whatever
+    the node answers to the `question`.
+    """
+
+    key: str
+    archive: Archive
+    services: Sequence[str]
+    running: list[Fill]
+    is_settled: bool = False
+    labels: Mapping[str, str] = {}
+    question: Question | None = None
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether it has neither files nor an order to overwrite."""
+        return self.archive.overwrite is None and Content(entries=self.archive.entries).is_empty
 
 
 class _Plan:
@@ -105,6 +130,8 @@ class _Plan:
         self._is_unused = False  # ``--use-volume`` has decided against the path on this machine
         self._is_beside_data = self._is_data_directory()
         self._entries = self._read()
+        self._offers = list(starmap(self._offer, _services_by_parts(layout, local).items()))
+        self.questions = [offer.question for offer in self._offers if offer.question]
 
     # -- what the project has ------------------------------------------------------------------
 
@@ -284,9 +311,11 @@ class _Plan:
 
     # -- what a service brings -----------------------------------------------------------------
 
-    def deliver(self, parts: _Parts, services: Sequence[str]) -> None:
-        """Record in the layout which archive the services that mount these parts get, if any."""
-        entries = tuple(one for one in self._entries if _is_seen(one.path, parts))
+    def _offer(self, parts: _Parts, services: Sequence[str]) -> _Offer:
+        """Return the archive for the services that mount these parts, and what to ask about it."""
+        entries = self._entries
+        if parts:
+            entries = tuple(one for one in entries if _is_seen(one.path, parts))
         overwrite = self._overwrite
         if overwrite and not any(_is_seen(one, parts) for one in overwrite.paths):
             overwrite = None
@@ -294,16 +323,54 @@ class _Plan:
         key = archive_key("fill-", (self._path, *parts))
         own = [one for one in self._fills if one.service in services]
         running = own or [one for one in self._fills if one.archive == key]
-        if Content(entries=entries).is_empty and overwrite is None:
-            kept = running
-            new = None if running else self._directories(key, archive)
-        else:
-            kept, new = self._kept_or_new(key, archive, running)
-        for service in services:
-            fill = next((one for one in kept if one.service == service), kept[0] if kept else None)
-            delivery = Delivery(fill.archive, secret=fill.secret) if fill else new
-            if delivery is not None:
-                self._layout.deliveries[service, self._held.name] = delivery
+        offer = _Offer(key, archive, services, running)
+        if offer.is_empty:
+            return offer
+        has_data = self._known is not None and self._known.has_data
+        if running and self._has_same_bytes(running, archive):
+            question = self._question(archive) if has_data and not self._held.is_copy else None
+            return offer._replace(is_settled=True, question=question)
+        labels = self._digests(entries)
+        is_same = bool(running) and all(self._has_same_files(one, labels) for one in running)
+        if is_same and overwrite is None and (self._held.is_copy or not has_data):
+            return offer._replace(is_settled=True)
+        is_new_copy = self._held.is_copy and not running
+        return offer._replace(
+            labels=labels, question=None if is_new_copy else self._question(archive)
+        )
+
+    def _question(self, archive: Archive) -> Question | None:
+        """Return what to ask the volume's node about an archive; None if there is nothing to ask.
+
+        Containers cannot write to the copy of a large read-only path. So all that matters there is
+        whether it would lose files that git ignores.
+        """
+        held = self._held
+        if not held.is_copy:
+            listed = replace(archive, entries=tuple(map(_as_compared, archive.entries)))
+            return Question(held.name, self._path, listed) if self._known else None
+        if held.is_file or not self._layout.disk.is_in_checkout(self._local):
+            return None
+        names = tuple(replace(one, stored=None) for one in archive.entries)
+        return Question(held.name, self._path, replace(archive, entries=names), only_names=True)
+
+    def deliver(self, answers: Iterator[Answer]) -> None:
+        """Record in the layout which archive each service gets, if any.
+
+        It takes one of the `answers` for each of its `questions`.
+        """
+        for offer in self._offers:
+            if offer.is_empty:
+                kept = offer.running
+                new = None if kept else self._directories(offer.key, offer.archive)
+            else:
+                kept, new = self._kept_or_new(offer, next(answers) if offer.question else None)
+            for service in offer.services:
+                own = (one for one in kept if one.service == service)
+                fill = next(own, kept[0] if kept else None)
+                delivery = Delivery(fill.archive, secret=fill.secret) if fill else new
+                if delivery is not None:
+                    self._layout.deliveries[service, self._held.name] = delivery
 
     def _directories(self, key: str, archive: Archive) -> Delivery | None:
         """Return the empty directories of a path without files, if a new volume needs them."""
@@ -315,22 +382,18 @@ class _Plan:
             return None
         return Delivery(key, pack_archive(replace(archive, entries=entries)))
 
-    def _kept_or_new(
-        self, key: str, archive: Archive, running: list[Fill]
-    ) -> tuple[list[Fill], Delivery | None]:
+    def _kept_or_new(self, offer: _Offer, answer: Answer) -> tuple[list[Fill], Delivery | None]:
         """Return the running archives if they are as good as the new one, or else the new one.
 
         The new archive includes the untracked files. Otherwise the node would take them for deleted
         if the containers' files are gone when the task starts, as happens with a lock file.
         """
-        is_same = bool(running) and all(self._has_same_bytes(one, archive) for one in running)
-        if is_same and not (self._known and self._known.has_data):
+        running = offer.running
+        comparison = self._comparison_in(answer)
+        if offer.is_settled:
             return running, None
-        comparison = self._compare(archive)
-        if is_same:
-            return running, None
-        archive = _bound_to(archive, comparison)
-        labels = self._digests(archive.entries)
+        archive = _bound_to(offer.archive, comparison)
+        labels = dict(offer.labels)
         sent = {self._labels_of(one).get(SOURCE_LABEL) for one in running}
         if sent != {labels[SOURCE_LABEL]}:
             self._edits += self._edits_in(archive, comparison)
@@ -339,13 +402,13 @@ class _Plan:
                 return running, None
             if not running and self._is_needless(archive, comparison):
                 return [], None
-        if self._held.is_copy and running:
-            self._check_copy(archive)
+        if self._held.is_copy and isinstance(answer, Comparison):
+            check_read_only(self._layout, self._use, self._local, answer.removed, self._entries)
         if self._held.is_file and not self._held.is_copy and comparison.content != "written":
             if archive.overwrite is None:
                 check_replaced(self._layout, self._use, self._local, map(self._labels_of, running))
             labels |= node_labels(self._layout, self._local)
-        return [], self._packed(key, archive, labels)
+        return [], self._packed(offer.key, archive, labels)
 
     def _edits_in(self, archive: Archive, comparison: Comparison) -> list[str]:
         """Return the withheld paths, except those that differ only by what containers wrote.
@@ -363,13 +426,6 @@ class _Plan:
             if is_empty or not self._layout.disk.has_untracked(local, ()):
                 unedited.add(path)
         return [path for path in comparison.withheld if path not in unedited]
-
-    def _check_copy(self, archive: Archive) -> None:
-        """Ask a node with a copy of a large read-only path which ignored files it would lose."""
-        listed = replace(archive, entries=tuple(map(without_content, archive.entries)))
-        with contextlib.suppress(NodeAway):
-            if found := self._layout.cluster.compare(self._held.name, self._path, listed):
-                check_read_only(self._layout, self._use, self._local, found.removed, self._entries)
 
     def _is_as_good(self, fill: Fill, labels: dict[str, str], comparison: Comparison) -> bool:
         """Whether a running archive gives containers what one with these labels would."""
@@ -395,23 +451,18 @@ class _Plan:
         is_running = self._held.name in self._layout.facts.mounted
         return Content(entries=source).is_empty or (is_running and _changes_nothing(comparison))
 
-    def _compare(self, archive: Archive) -> Comparison:
-        """Ask the volume's node what an archive would change, and keep the answer for `say`.
+    def _comparison_in(self, answer: Answer) -> Comparison:
+        """Return what an archive would change in a writable volume, and keep that for `say`.
 
-        Returns an empty comparison if there is nobody to ask or no answer.
+        Returns an empty comparison if there was nobody to ask or no answer.
         """
-        if self._known is None or self._held.is_copy:
+        if self._held.is_copy or answer is None:
             return Comparison()
-        listed = replace(archive, entries=tuple(map(without_content, archive.entries)))
-        try:
-            found = self._layout.cluster.compare(self._held.name, self._path, listed)
-        except NodeAway:  # the node protects the data on delivery, even if it was not asked
+        if isinstance(answer, NodeAway):  # the node protects the data on delivery all the same
             self._is_node_away = True
             return Comparison()
-        if found is None:
-            return Comparison()
-        self._comparisons.append(found)
-        return found
+        self._comparisons.append(answer)
+        return answer
 
     def _packed(self, key: str, archive: Archive, labels: dict[str, str]) -> Delivery:
         """Return the delivery of an archive; the blobs of a large one are added to the layout.
@@ -425,24 +476,46 @@ class _Plan:
                 layout.room_bytes -= len(content)
                 return Delivery(key, content, labels)
             archive = replace(archive, entries=tuple(map(without_content, archive.entries)))
-        packed = layout.disk.packed(
-            layout.compose.name, self._local, archive.entries, archive.parts, archive.overwrite
-        )
+        if not layout.is_deployed:
+            return self._unpacked(key, archive, labels)
+        packed = layout.disk.packed(layout.compose.name, self._local, archive)
         layout.packs.append(packed)
         layout.room_bytes -= len(packed.archive)
         return Delivery(key, packed.archive, {**labels, **packed.labels})
 
-    def _has_same_bytes(self, fill: Fill, archive: Archive) -> bool:
-        checksum = self._layout.facts.secrets.get(fill.secret, {}).get("Checksum")
-        return checksum == hashlib.sha256(pack_archive(archive)).hexdigest()
+    def _unpacked(self, key: str, archive: Archive, labels: dict[str, str]) -> Delivery:
+        """Return a delivery that stands for that of a large archive, and is only shown."""
+        layout = self._layout
+        for name, secret in layout.facts.secrets.items():
+            has_same_files = labels.items() <= (secret["Spec"].get("Labels") or {}).items()
+            if has_same_files and archive.overwrite is None:  # packing would give this secret
+                return Delivery(key, secret=name)
+        content = stand_in(archive)
+        layout.room_bytes -= len(content)
+        return Delivery(key, content, labels)
+
+    def _has_same_bytes(self, running: Iterable[Fill], archive: Archive) -> bool:
+        """Whether a small archive is the running one, which is found without a slow digest."""
+        if any(one.stored for one in archive.entries):
+            return False
+        secrets = self._layout.facts.secrets
+        checksums = {secrets.get(fill.secret, {}).get("Checksum") for fill in running}
+        return checksums == {hashlib.sha256(pack_archive(archive)).hexdigest()}
+
+    def _has_same_files(self, fill: Fill, labels: Mapping[str, str]) -> bool:
+        """Whether a running archive has the digests in `labels`, and no pack of it is lost."""
+        is_whole = fill.secret not in self._layout.facts.without_packs
+        return is_whole and labels.items() <= self._labels_of(fill).items()
 
     def _labels_of(self, fill: Fill) -> dict[str, str]:
         secret = self._layout.facts.secrets.get(fill.secret)
         return dict(secret["Spec"].get("Labels") or {}) if secret else {}
 
     def _digests(self, entries: Sequence[Entry]) -> dict[str, str]:
-        source = (one for one in entries if one.origin != "untracked")
-        return {FILES_LABEL: self._digest(entries), SOURCE_LABEL: self._digest(source)}
+        source = [one for one in entries if one.origin != "untracked"]
+        of_all = self._digest(entries)
+        of_source = of_all if len(source) == len(entries) else self._digest(source)
+        return {FILES_LABEL: of_all, SOURCE_LABEL: of_source}
 
     def _digest(self, entries: Iterable[Entry]) -> str:
         """Return a digest of what containers see of some entries.
@@ -580,6 +653,16 @@ class _Plan:
             return [self._layout.shown(self._local)] if list(paths) else []
         inside = (posixpath.join(self._local, one) for one in dict.fromkeys(paths))
         return [self._layout.shown(one) for one in inside]
+
+
+def _as_compared(entry: Entry) -> Entry:
+    """Return an entry with as much of a file's digest as a node compares."""
+    entry = without_content(entry)
+    if entry.stored is None:
+        return entry
+    return replace(
+        entry, stored=Stored(entry.stored.sha256[:DIGEST_BYTES], entry.stored.size_bytes)
+    )
 
 
 def _path_in(volume: str, local: str) -> str:

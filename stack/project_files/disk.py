@@ -19,40 +19,58 @@ from typing import Final, Literal
 import msgspec
 from msgspec.structs import replace
 
+from stack.compose.loader import Loaded
 from stack.compose.variables import is_utf8
 from stack.engine_api.databases import has_database_files, has_only_redis_files
 from stack.engine_api.host_paths import PLACEHOLDERS, is_within
-from stack.engine_api.project_files import Entry
+from stack.engine_api.project_files import Archive, Entry
 from stack.engine_api.volume_markers import OUTDATED_FILES, OUTDATED_NOTE
+from stack.errors import StackError
 from stack.project_files.access import Checkout
 from stack.project_files.content import (
     NOTHING_WRITTEN,
     Content,
     Kind,
     Limits,
+    Packed,
     Written,
     is_of_desktop,
 )
+from stack.project_files.digest_cache import DigestCache, kept_digests
 from stack.project_files.file_system import FileSystem, OwnFileSystem
 from stack.project_files.links import Links
 from stack.project_files.names import relative_path
 from stack.project_files.packing import packed
 from stack.project_files.tracked import Tracked, ignore_rules, ignored_at, tracked_in
 from stack.project_files.use_index import upwards
+from stack.project_files.uses import uses_in
 
 _DEEPEST: Final = 100
 _CACHE: Final = "__pycache__"
 _USUAL_MODE: Final = 0o644
 
 
+@contextlib.contextmanager
+def project_disk(loaded: Loaded) -> Iterator[ProjectDisk]:
+    """Yield the files of a project on this machine, with the digests of earlier commands."""
+    mounted = (use.local for use in uses_in(loaded.compose) if not use.is_on_hosts)
+    with kept_digests(loaded.directory, loaded.compose.name, mounted) as digests:
+        yield ProjectDisk(loaded.directory, loaded.root.mark.file, digests=digests)
+
+
 class ProjectDisk:
     """The files of the project in `directory`, by default on this machine."""
 
-    packed = staticmethod(packed)
-
-    def __init__(self, directory: str, compose_file: str, files: FileSystem | None = None) -> None:
+    def __init__(
+        self,
+        directory: str,
+        compose_file: str,
+        files: FileSystem | None = None,
+        digests: DigestCache | None = None,
+    ) -> None:
         self._directory = directory
-        self._files = files or OwnFileSystem()
+        self._digests = digests or DigestCache()
+        self._files = files or OwnFileSystem(self._digests)
         self._real = functools.cache(self._files.realpath)  # many files have the same directory
         self._tracked: dict[str, Tracked] = {}  # by repository
         self._links = functools.cache(self._new_links)
@@ -117,6 +135,14 @@ class ProjectDisk:
         )
         return walk.content()
 
+    def packed(self, stack: str, local: str, archive: Archive) -> Packed:
+        """Pack the entries of the path `local` that have `stored`."""
+        try:
+            return packed(stack, local, archive, self._digests.packs)
+        except StackError:
+            self._digests.contents.discard()  # a write to a mapped file may leave its times alone
+            raise
+
     def untrusted_link(self, path: str, written: Written) -> str:
         """Return a link on the way to a path that leaves a written directory; "" for none."""
         return self._links(written.paths).untrusted(path)
@@ -169,6 +195,10 @@ class ProjectDisk:
         if self._tracked_at(real).origin(real) == "tracked":
             return True
         return bool(self._repository_of(real)) and shutil.which("git") is None
+
+    def is_in_checkout(self, path: str) -> bool:
+        """Whether a path lies in a checkout."""
+        return bool(self._repository_of(self._real_path(path)))
 
     def ignore_rules(self, path: str, names: Collection[str]) -> dict[str, str]:
         """Return the rule by which git ignores each of some names in a directory, if it does."""
@@ -291,7 +321,7 @@ class _Walk(msgspec.Struct):
     _lacks_data: bool = False
     _size_bytes: int = 0
     _entries: list[Entry] = []
-    _places: dict[str, str] = {}  # of the files, which are read once all are known to fit
+    _unread: dict[str, tuple[str, os.stat_result]] = {}  # files are read once all are known to fit
     _left_out: list[str] = []
     _is_database: bool = False
 
@@ -308,7 +338,9 @@ class _Walk(msgspec.Struct):
         except OSError as error:
             problem = f"cannot be read: {error.filename}: {error.strerror}"
             is_large = True
-        if odd := next((one.path for one in self._entries if not is_utf8(one.path)), ""):
+        paths = [one.path for one in self._entries]
+        if not is_utf8("/".join(paths)):
+            odd = next(path for path in paths if not is_utf8(path))
             problem = f"has a file whose name is not UTF-8, {os.fsencode(odd)!r}"
         return Content(
             entries=() if problem else entries,
@@ -342,64 +374,65 @@ class _Walk(msgspec.Struct):
             self._add_file(path, place, found)
         elif stat.S_ISDIR(found.st_mode):
             self._add_entry(Entry(self.top, path, "directory"), place, found)
-            for name in self._names_in(path, place):
-                self._add(os.path.join(path, name), os.path.join(place, name), (*parents, place))
+            inner_path = os.path.join(path, "")  # `join` is too slow to call for each file
+            inner_place = os.path.join(place, "")
+            inner_parents = (*parents, place)
+            for name in self._names_in(inner_path, inner_place):
+                self._add(inner_path + name, inner_place + name, inner_parents)
         else:
             self._leave_out(path, "is a socket, device or pipe")
 
     def _names_in(self, path: str, place: str) -> list[str]:
         """Return the names to read in a directory, and note whether it holds a database.
 
-        At most one name more than the limit is listed, which is enough to exceed it.
+        At most one name more than the limit is listed, which is enough to exceed it. A name can be
+        appended to `path` and `place` as they are.
         """
         never = {".git", _CACHE} if self.limits.for_volume else {".git"}
         never |= {OUTDATED_FILES, OUTDATED_NOTE}
-        listed = self.files.names_in(place)
-        wanted = (name for name in listed if self._is_wanted(os.path.join(place, name)))
-        sent = (name for name in wanted if name not in never and not is_of_desktop(name))
-        own = (name for name in sent if os.path.join(path, name) not in self.without)
-        names = (name for name in own if not self._is_others_data(os.path.join(place, name)))
+        listed = self.files.names_in(os.path.dirname(place))
+        names = (name for name in listed if name not in never and not is_of_desktop(name))
+        if self.limits.only_tracked:
+            names = (name for name in names if self._is_wanted(place + name))
+        if self.without:
+            names = (name for name in names if path + name not in self.without)
+        if self.only_committed:
+            names = (name for name in names if not self._is_others_data(place + name))
         first = sorted(islice(names, self.limits.entries + 1))
         # Redis has few files, which travel as others do; a dump may be a project's first data.
         self._is_database |= has_database_files(first) and not has_only_redis_files(first)
         return first
 
     def _add_file(self, path: str, place: str, found: os.stat_result) -> None:
-        if self._is_others_data(place):  # a mount or a link names it, so it has to exist
-            self._entries.append(Entry(self.top, path, "file"))
+        if self.only_committed and self._is_others_data(place):
+            self._entries.append(Entry(self.top, path, "file"))  # a mount or a link needs it
             return
         self._size_bytes += found.st_size
         if self._size_bytes > self.limits.size_bytes:
             raise _TooMuch
-        self._places[path] = place
+        self._unread[path] = place, found
         is_executable = bool(found.st_mode & stat.S_IXUSR)
         self._add_entry(Entry(self.top, path, "file", is_executable=is_executable), place, found)
 
     def _add_entry(self, entry: Entry, place: str, found: os.stat_result) -> None:
         """Add a file or directory, with its owner and mode if they are unusual."""
+        origin = self.tracked.origin(place)
         # The project's own directory is often private, as a home or a temporary directory is.
-        is_hidden = place != self.project and self.checkout.hides(
-            place, found, self.tracked.origin(place)
-        )
+        is_hidden = place != self.project and self.checkout.hides(place, found, origin)
         if is_hidden or (self.limits.for_volume and self.checkout.has_other_writers(found)):
             entry = self.checkout.with_access(entry, found)
-        self._entries.append(self._with_origin(entry, place))
-
-    def _with_origin(self, entry: Entry, place: str) -> Entry:
-        return (
-            replace(entry, origin=self.tracked.origin(place)) if self.limits.for_volume else entry
-        )
+        self._entries.append(replace(entry, origin=origin) if self.limits.for_volume else entry)
 
     def _with_content(self, entry: Entry) -> Entry:
-        if entry.path not in self._places:
+        if entry.path not in self._unread:
             return entry
-        place = self._places[entry.path]
+        place, found = self._unread[entry.path]
         if self.limits.doubts_changes and _is_changed(self.files, self.tracked, place):
             if (committed := self._committed(place)) is not None:
                 return replace(entry, content=committed)
             entry = replace(entry, origin="untracked")
         if self.limits.is_stored:
-            return replace(entry, stored=self.files.stored(place))
+            return replace(entry, stored=self.files.stored(place, found))
         return replace(entry, content=self.files.content(place))
 
     def _committed(self, place: str) -> bytes | None:
@@ -421,8 +454,8 @@ class _Walk(msgspec.Struct):
         if is_within(real, self.real):
             stays = not named.startswith(("/", "../")) and here == os.path.dirname(place)
             target = written if stays else os.path.relpath(real, here)
-            link = Entry(self.top, path, "link", os.fsencode(target))
-            self._entries.append(self._with_origin(link, place))
+            origin = self.tracked.origin(place) if self.limits.for_volume else ""
+            self._entries.append(Entry(self.top, path, "link", os.fsencode(target), origin=origin))
         elif not is_within(real, self.project):
             self._leave_out(path, f"is a link to {written}, which is outside the project")
         elif not _exists(self.files, real):

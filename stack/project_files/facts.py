@@ -98,6 +98,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     node_names: Mapping[str, str] = {}  # by ID, of the nodes that have data
     secrets: Mapping[str, Named] = {}  # by name; only if a service fills a volume
     without_packs: frozenset[str] = frozenset()  # secrets whose blobs the managers have lost
+    stored_blobs: frozenset[str] = frozenset()  # the digests of those of the other running secrets
     written: frozenset[str] = frozenset()  # the paths on any node to which any stack has written
     others_data: tuple[PathRecord, ...] = ()  # the paths of other projects that have data on a node
 

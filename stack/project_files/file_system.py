@@ -4,6 +4,7 @@
 follows the same rules as a deployment. A `place` is an absolute path whose directory has no links.
 """
 
+import functools
 import hashlib
 import os
 from collections.abc import Iterator
@@ -11,8 +12,11 @@ from typing import Final, Protocol
 
 from stack.engine_api.project_files import Stored
 from stack.project_files import tracked
+from stack.project_files.digest_cache import DigestCache
 
 _SHA1_DIGITS: Final = 40
+_SHA256_BYTES: Final = 32
+_CHUNK_BYTES: Final = 64 << 10  # `hashlib.file_digest` clears a large buffer for each small file
 
 
 class FileSystem(Protocol):
@@ -42,8 +46,8 @@ class FileSystem(Protocol):
         """Return the bytes of a file."""
         ...
 
-    def stored(self, place: str, /) -> Stored:
-        """Return the digest and the size of a file."""
+    def stored(self, place: str, found: os.stat_result, /) -> Stored:
+        """Return the digest and the size of a file, which has just had the status `found`."""
         ...
 
     def index_of(self, repository: str, /) -> list[str]:
@@ -60,6 +64,9 @@ class OwnFileSystem:
 
     stat = staticmethod(os.stat)
     lstat = staticmethod(os.lstat)
+
+    def __init__(self, digests: DigestCache) -> None:
+        self._digests = digests
 
     def realpath(self, path: str, /) -> str:
         """Resolve the links in a path."""
@@ -79,23 +86,40 @@ class OwnFileSystem:
         with open(place, "rb", opener=_open_without_links) as file:
             return file.read(os.fstat(file.fileno()).st_size)
 
-    def stored(self, place: str, /) -> Stored:
-        """Hash a file."""
-        with open(place, "rb", opener=_open_without_links) as file:
-            digest = hashlib.file_digest(file, "sha256").digest()
-            return Stored(digest, file.tell())
+    def stored(self, place: str, found: os.stat_result, /) -> Stored:
+        """Hash a file, unless its digest is known."""
+        digests = self._digests
+        known = digests.of_file(digests.contents, place, found, _digest_and_size)
+        return Stored(known[:_SHA256_BYTES], int(known[_SHA256_BYTES:]))
 
     def index_of(self, repository: str, /) -> list[str]:
         """Ask git."""
         return tracked.index_of(repository)
 
     def has_blob(self, place: str, blob: str, /) -> bool:
-        """Hash a file as git does without its filters."""
-        algorithm = "sha1" if len(blob) == _SHA1_DIGITS else "sha256"
-        with open(place, "rb", opener=_open_without_links) as file:
-            header = b"blob %d\0" % os.fstat(file.fileno()).st_size
-            digest = hashlib.file_digest(file, lambda: hashlib.new(algorithm, header))
-        return digest.hexdigest() == blob
+        """Hash a file as git does without its filters, unless its ID is known."""
+        digests = self._digests
+        read = functools.partial(_git_id, "sha1" if len(blob) == _SHA1_DIGITS else "sha256")
+        known = digests.of_file(digests.git_blobs, place, os.lstat(place), read).decode()
+        if len(known) != len(blob):  # the checkout was made anew, with the other algorithm
+            known = read(place).decode()
+        return known == blob
+
+
+def _digest_and_size(place: str) -> bytes:
+    """Return the SHA-256 of a file, followed by the digits of its size."""
+    digest = hashlib.sha256()
+    with open(place, "rb", buffering=0, opener=_open_without_links) as file:
+        while chunk := file.read(_CHUNK_BYTES):
+            digest.update(chunk)
+        return b"%s%d" % (digest.digest(), file.tell())
+
+
+def _git_id(algorithm: str, place: str) -> bytes:
+    with open(place, "rb", opener=_open_without_links) as file:
+        header = b"blob %d\0" % os.fstat(file.fileno()).st_size
+        digest = hashlib.file_digest(file, lambda: hashlib.new(algorithm, header))
+    return digest.hexdigest().encode()
 
 
 def _open_without_links(place: str, flags: int) -> int:

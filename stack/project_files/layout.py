@@ -123,6 +123,7 @@ class Layout:
     """The paths of a project, as absolute paths of this machine.
 
     Attributes:
+        is_deployed: the layout is not only shown or checked, so large paths are packed.
         uses: their mounts, by the services of all profiles.
         records: what the cluster has recorded of them.
         data: the paths that are volumes or bind mounts, each with all that is below it.
@@ -147,6 +148,8 @@ class Layout:
         cluster: Cluster,
         facts: Facts,
         choices: PathChoices,
+        *,
+        is_deployed: bool = False,
     ) -> None:
         self.compose = compose
         self.directory = directory
@@ -154,6 +157,7 @@ class Layout:
         self.cluster = cluster
         self.facts = facts
         self.choices = choices
+        self.is_deployed = is_deployed
         self._index = UseIndex(uses_in(compose))
         self.records: dict[str, PathRecord] = {}
         self.data: dict[str, OnHost | InVolume] = {}
@@ -262,8 +266,10 @@ class Layout:
         if key not in self._contents:
             content = self.disk.read(*key, self.written)
             top = self.relative(local)
-            entries = tuple(msgspec.structs.replace(one, top=top) for one in content.entries)
-            self._contents[key] = msgspec.structs.replace(content, entries=entries)
+            if content.entries and content.entries[0].top != top:
+                entries = tuple(msgspec.structs.replace(one, top=top) for one in content.entries)
+                content = msgspec.structs.replace(content, entries=entries)
+            self._contents[key] = content
         return self._contents[key]
 
     def has_recorded_data(self, local: str) -> bool:

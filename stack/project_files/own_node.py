@@ -12,10 +12,11 @@ from collections.abc import Collection
 
 from msgspec.structs import replace
 
+from stack.engine_api.file_comparison import Comparison
 from stack.engine_api.host_paths import may_hold_data, overlap
 from stack.engine_api.project_files import Archive
 from stack.project_files import two_places
-from stack.project_files.cluster import NodeAway
+from stack.project_files.cluster import Question
 from stack.project_files.content import LARGE, WRITABLE, Content
 from stack.project_files.facts import Node
 from stack.project_files.layout import InVolume, Layout, OnHost, Taken, some
@@ -115,12 +116,9 @@ def has_only_edits(layout: Layout, local: str, held: InVolume) -> bool:
     text that can arrive: Compose's containers would have changed what the cluster's have changed.
     """
     entries = layout.read(local, LARGE).entries
-    archive = Archive(entries=entries)
-    try:
-        found = layout.cluster.compare(held.name, layout.relative(local), archive)
-    except NodeAway:
-        return False
-    if found is None or not entries:
+    question = Question(held.name, layout.relative(local), Archive(entries=entries))
+    [found] = layout.cluster.compare([question])
+    if not isinstance(found, Comparison) or not entries:
         return False
     tracked = {one.path for one in entries if one.origin == "tracked"}
     if not tracked.issuperset(found.changed):

@@ -76,19 +76,18 @@ def tracked_in(repository: str, project: str, index: Iterable[str]) -> Tracked:
 
     A repository that contains the directory `project` but tracks nothing in it counts as none.
     """
-    paths: set[str] = set()
     submodules: list[str] = []
     blobs: dict[str, str] = {}
+    inside = posixpath.join(repository, "")
     for line in index:
         facts, _, name = line.partition("\t")
-        place = posixpath.join(repository, name)
+        place = inside + name
         blobs[place] = facts.split()[1]
         if facts.startswith(_MODE_OF_SUBMODULES):
             submodules.append(place)
-        for one in upwards(place):
-            if one in paths:
-                break
-            paths.add(one)
+    paths = set(blobs)
+    for directory in {place.rpartition("/")[0] or "/" for place in blobs}:
+        paths.update(upwards(directory))
     if is_within(project, repository) and project not in paths:
         return Tracked()
     return Tracked(frozenset(paths), tuple(submodules), blobs, repository)

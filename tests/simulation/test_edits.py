@@ -6,6 +6,9 @@ import shlex
 
 import pytest
 
+from stack.engine.connection import Connection
+from stack.engine.early_responses import Request
+from stack.project_files.disk import ProjectDisk
 from tests.simulation.shop_checkouts import Shop, shop
 
 __all__ = ["shop"]
@@ -29,6 +32,35 @@ def test_a_file_that_is_deployed_first_and_committed_later_blocks_no_edit(
     shop.commit("app/db.py")
     shop.deploy("--strict")
     assert shop.files(APP) == {"main.py": "2", "db.py": "2", "db.sqlite3": "rows"}
+
+
+def test_all_volumes_are_compared_in_one_round_trip(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def noting(client: Connection, requests: list[Request], prefix: str) -> object:
+        compared.append(sum("/compare" in request.target for request in requests))
+        return exchange(client, requests, prefix)
+
+    shop.write({"a/main.py": "1", "b/main.py": "1", "c/main.py": "1"})
+    shop.deploy(web=["./a:/a", "./b:/b"], other=["./c:/c"])
+    shop.write({"a/main.py": "2", "b/main.py": "2", "c/main.py": "2"})
+    compared: list[int] = []
+    exchange = Connection._exchange
+    monkeypatch.setattr(Connection, "_exchange", noting)
+    shop.deploy()
+    assert list(filter(None, compared)) == [3]
+    assert shop.files("shop_dir-c") == {"main.py": "2"}
+
+
+def test_the_diff_names_a_large_path_without_packing_it(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shop.write({"app/model": "1"})
+    shop.deploy(web=["./app:/app"])
+    shop.write({"app/model": "2" * (5 << 20)})
+    monkeypatch.delattr(ProjectDisk, "packed")
+    printed = in_project(shop, "diff", "--resolve-image", "never", code=10)
+    assert "./app: its content has changed" in printed
 
 
 def patched_and_edited(shop: Shop) -> None:

@@ -33,7 +33,9 @@ def planned_stack(client: EngineClient, project: ProjectOptions, name: str) -> S
         f"{key}: a token cannot use it, as it is outside the stack: remove name and external"
         for key in _keys_outside(resolved, name)
     )
-    return stack_with_paths(loaded, client, strict=False, is_remote=True)
+    return stack_with_paths(
+        replace(loaded, is_only_shown=True), client, strict=False, is_remote=True
+    )
 
 
 def lines_that_need(permission: str, response: Json, wanted: StackSpec) -> list[str]:

@@ -97,6 +97,7 @@ def diff(  # noqa: PLR0913 (one for each group of options)
     connect = functools.cache(lambda: api_client(ctx))
     check_new_stack(stack, connect, project, is_dry=True)
     loaded = load_project(project, stack, builds=bool(builds or build_only))
+    loaded = msgspec.structs.replace(loaded, is_only_shown=not out)  # a plan names its secrets
     client = connect()
     with reading_project(client, loaded):
         if builds or build_only:

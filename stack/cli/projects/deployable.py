@@ -37,7 +37,7 @@ def reading_project(
     name = loaded.compose.name
     reads = first_reads(client, name)
     if loaded.compose.mounts_own_paths:
-        reads += fact_reads(client, name)
+        reads += fact_reads(client, loaded.compose)
     return client.reading_ahead(*reads)
 
 

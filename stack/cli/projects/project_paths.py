@@ -28,15 +28,16 @@ from stack.console.terminal import one_line, say
 from stack.deploy.planning.stack_reader import read_services, secrets_with_checksums
 from stack.engine.client import EngineClient
 from stack.engine.own_node import own_node
-from stack.engine_api.file_comparison import Comparison
+from stack.engine.payloads import Named
+from stack.engine_api.file_comparison import COMPARE_TIMEOUT_S, Comparison
 from stack.engine_api.host_paths import is_within, may_hold_data
 from stack.engine_api.packs import PACKS_LABEL
-from stack.engine_api.project_files import Archive, pack_archive
+from stack.engine_api.project_files import pack_archive
 from stack.errors import ComposeError, EngineError, NotFound
-from stack.project_files.cluster import NodeAway
+from stack.project_files.cluster import Answer, NodeAway, Question
 from stack.project_files.content import Written
 from stack.project_files.decision import UNTRUSTED_LINK, decide
-from stack.project_files.disk import ProjectDisk
+from stack.project_files.disk import ProjectDisk, project_disk
 from stack.project_files.facts import Facts, Node, facts_of
 from stack.project_files.layout import Layout, in_few_lines
 from stack.project_files.mounting import mounted
@@ -45,9 +46,12 @@ from stack.project_files.uses import uses_in
 from stack.translate.object_names import scoped, stack_label
 from stack.translate.stack_spec import PathTable, StackSpec, TakeOver
 lazy from stack.check.kept_storage import suits
-lazy from stack.features.registry.packs import has_packs, send_packs  # few deployments need it
+lazy from stack.features.registry.packs import blobs_of, send_packs  # few deployments need it
 
 _NODE_AWAY = 503
+_MAX_ASKED_PATHS = 100
+_MAX_ASKED_LENGTH = 400
+"""The managers refuse a question about many more paths, or about so many longer ones."""
 
 
 def stack_with_paths(
@@ -60,12 +64,14 @@ def stack_with_paths(
     Raises:
         ComposeError: a path cannot be deployed, or with `strict` there is a warning.
     """
-    layout = laid_out(loaded, client, is_remote=is_remote)
+    layout = laid_out(loaded, client, is_remote=is_remote, is_deployed=not loaded.is_only_shown)
     compose = mounted(layout)
     _report(layout, strict=strict)
     send = None
     if layout.packs:
-        send = functools.partial(send_packs, client, compose.name, layout.packs)
+        send = functools.partial(
+            send_packs, client, compose.name, layout.packs, stored=layout.facts.stored_blobs
+        )
     return replace(
         translated(replace(loaded, compose=compose)),
         created_paths=frozenset(layout.created),
@@ -78,13 +84,23 @@ def stack_with_paths(
     )
 
 
-def laid_out(loaded: Loaded, client: EngineClient, *, is_remote: bool = False) -> Layout:
+def laid_out(
+    loaded: Loaded, client: EngineClient, *, is_remote: bool = False, is_deployed: bool = False
+) -> Layout:
     """Decide what the paths of a project become in a deployment to this cluster."""
     facts = _facts(client, loaded.compose.name)
-    disk = ProjectDisk(loaded.directory, loaded.root.mark.file)
     cluster = _Cluster(client, loaded.compose, is_remote=is_remote)
-    layout = Layout(loaded.compose, loaded.directory, disk, cluster, facts, loaded.choices)
-    decide(layout)
+    with project_disk(loaded) as disk:
+        layout = Layout(
+            loaded.compose,
+            loaded.directory,
+            disk,
+            cluster,
+            facts,
+            loaded.choices,
+            is_deployed=is_deployed,
+        )
+        decide(layout)
     return layout
 
 
@@ -156,13 +172,33 @@ def _table(layout: Layout) -> PathTable:
     return PathTable(stored=layout.facts.records, before=before, after=new_records(layout))
 
 
-def fact_reads(client: EngineClient, stack: str) -> list[Callable[[], object]]:
+def fact_reads(client: EngineClient, compose: Compose) -> list[Callable[[], object]]:
     """Return the reads that most decisions about paths need, for `EngineClient.reading_ahead`."""
-    return [
+    stack = compose.name
+    reads: list[Callable[[], object]] = [
         functools.partial(read_services, client, stack),
         client.volumes,
         functools.partial(secrets_with_checksums, client, stack),
     ]
+    if paths := _writable_paths(compose):
+        reads.append(functools.partial(own_node, client, paths))
+    only_read = (use.local for use in uses_in(compose) if not (use.is_data or use.is_on_hosts))
+    if any(map(os.path.isdir, only_read)):
+        reads.append(functools.partial(_secrets_with_names, client, stack))
+    return reads
+
+
+def _writable_paths(compose: Compose) -> list[str]:
+    """Return as many of a project's writable paths as one question about them can have."""
+    paths = (use.local for use in uses_in(compose) if use.is_data and not use.is_on_hosts)
+    plain = (path for path in paths if len(path) <= _MAX_ASKED_LENGTH and path.isprintable())
+    return list(dict.fromkeys(plain))[:_MAX_ASKED_PATHS]
+
+
+def _secrets_with_names(client: EngineClient, stack: str) -> list[Named]:
+    """List a stack's secrets; those that hold read-only paths have the names of their files."""
+    query = {"filters": {"label": {stack_label(stack): True}}, "files": 1}
+    return list(client.request("GET", "/secrets", query))
 
 
 def _facts(client: EngineClient, stack: str) -> Facts:
@@ -179,14 +215,15 @@ def _facts(client: EngineClient, stack: str) -> Facts:
     secrets = secrets_with_checksums(client, stack)
     by_name = {one["Spec"]["Name"]: one for one in secrets}
     running = {one.secret for one in facts.fills} & by_name.keys()
-    lost = (name for name in running if _lacks_packs(client, by_name[name]["Spec"]["Labels"]))
-    return replace(facts, secrets=by_name, without_packs=frozenset(lost))
-
-
-def _lacks_packs(client: EngineClient, labels: Mapping[str, str]) -> bool:
-    if PACKS_LABEL not in labels:
-        return False
-    return not has_packs(client, labels)
+    labels = {name: by_name[name]["Spec"]["Labels"] for name in running}
+    manifests = {name: one[PACKS_LABEL] for name, one in labels.items() if PACKS_LABEL in one}
+    blobs = blobs_of(client, manifests.values()) if manifests else {}
+    return replace(
+        facts,
+        secrets=by_name,
+        without_packs=frozenset(name for name, digest in manifests.items() if digest not in blobs),
+        stored_blobs=frozenset().union(*blobs.values()),
+    )
 
 
 class _Cluster:
@@ -203,20 +240,28 @@ class _Cluster:
         return time.time_ns()
 
     def own_node(self, path: str) -> Node | str:
-        if path not in self._own_nodes:
-            self._own_nodes[path] = "" if self._is_not_a_node else self._ask_for_own_node(path)
-        return self._own_nodes[path]
+        if path not in self._own_nodes and not self._is_not_a_node:
+            self._ask_for_own_node(path)
+        return self._own_nodes.get(path, "")
 
-    def _ask_for_own_node(self, path: str) -> Node | str:
+    def _ask_for_own_node(self, wanted: str) -> None:
+        """Ask about a path; the first request also covers the other writable ones."""
+        paths = [] if self._own_nodes else _writable_paths(self._compose)
+        if wanted not in paths:
+            paths.append(wanted)
         found = None
         with contextlib.suppress(EngineError):  # a token that may only read
-            found = own_node(self._client, [path])
-        self._is_not_a_node = found is None
-        if found is not None and path in found.same:
-            return Node(found.id, found.name)
-        if found is not None and path in found.unknown:
-            return f"{found.name} does not offer it for a bind mount"
-        return ""
+            found = own_node(self._client, paths)
+        if found is None:
+            self._is_not_a_node = True
+            return
+        for path in paths:
+            if path in found.same:
+                self._own_nodes[path] = Node(found.id, found.name)
+            elif path in found.unknown:
+                self._own_nodes[path] = f"{found.name} does not offer it for a bind mount"
+            else:
+                self._own_nodes[path] = ""
 
     def why_not_on(self, node: Node, constraints: Sequence[str]) -> str:
         inspected = self._inspect(node.id)
@@ -234,26 +279,41 @@ class _Cluster:
         """The names in each archive of the services that this deployment describes."""
         stack = self._compose.name
         described = {scoped(stack, service.name) for service in self._compose.services}
-        specs = (one["Spec"] for one in self._client.stack_services(stack))
+        specs = (one["Spec"] for one in read_services(self._client, stack).services.values())
         containers = (
             one["TaskTemplate"]["ContainerSpec"] for one in specs if one["Name"] in described
         )
         used = {secret["SecretID"] for one in containers for secret in one.get("Secrets") or ()}
-        query = {"filters": {"label": {stack_label(stack): True}}, "files": 1}
-        secrets = self._client.request("GET", "/secrets", query)
+        secrets = _secrets_with_names(self._client, stack)
         return [one.get("Files") or {} for one in secrets if one["ID"] in used]
 
-    def compare(self, volume: str, path: str, archive: Archive) -> Comparison | None:
-        body = {"Archive": base64.b64encode(zlib.compress(pack_archive(archive))).decode()}
-        route = f"/stackyard/volumes/{volume}/compare"
+    def compare(self, questions: Sequence[Question]) -> list[Answer]:
+        client = self._client
+        calls = list(map(self._comparing, questions))
+        usual_s = client.timeout_s
+        client.timeout_s = usual_s + COMPARE_TIMEOUT_S  # the manager gives up on the node first
         try:
-            found = self._client.request("POST", route, {"path": path}, body, is_repeatable=True)
-            return msgspec.convert(found, Comparison)
+            with client.reading_ahead(*calls):
+                return list(map(self._answer, calls))
+        finally:
+            client.timeout_s = usual_s
+
+    def _comparing(self, question: Question) -> Callable[[], object]:
+        """Return the call that asks a question."""
+        listed = zlib.compress(pack_archive(question.archive), zlib.Z_BEST_SPEED)
+        body = {"Archive": base64.b64encode(listed).decode(), "OnlyNames": question.only_names}
+        route = f"/stackyard/volumes/{question.volume}/compare"
+        query = {"path": question.path}
+        return lambda: self._client.request("POST", route, query, body, changes_nothing=True)
+
+    def _answer(self, ask: Callable[[], object]) -> Answer:
+        try:
+            return msgspec.convert(ask(), Comparison)
         except NotFound:
             return None
         except EngineError as error:
             if error.status == _NODE_AWAY:
-                raise NodeAway from None
+                return NodeAway()
             if error.status == HTTPStatus.FORBIDDEN:  # the node applies its rule all the same
                 return None
             raise

@@ -1,13 +1,11 @@
 """Gives the decision about a project's paths the disk of a server, for `survey`."""
 
 import time
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 
-from stack.engine_api.project_files import Entry, Overwrite
 from stack.features.migrate.facts import PathFacts
 from stack.features.migrate.server_file_system import ServerFileSystem
 from stack.hosts.host import Host
-from stack.project_files.content import Packed
 from stack.project_files.disk import ProjectDisk
 
 
@@ -35,17 +33,6 @@ class ServerDisk(ProjectDisk):
             in_git=in_git,
             changed_at=time.strftime("%Y-%m-%dT%H:%M:%S", changed),
         )
-
-    @staticmethod
-    def packed(
-        stack: str,  # noqa: ARG004
-        local: str,
-        entries: Sequence[Entry],  # noqa: ARG004
-        parts: tuple[str, ...] = (),  # noqa: ARG004
-        overwrite: Overwrite | None = None,  # noqa: ARG004
-    ) -> Packed:
-        """Return no blobs, as nothing is sent."""
-        return Packed(archive=b"", labels={}, shown=local, blobs=())
 
     def ignore_rules(self, path: str, names: Collection[str]) -> dict[str, str]:  # noqa: ARG002
         """Return no rules. They explain why a running stack loses files, and there is none yet."""

@@ -128,9 +128,9 @@ class ServerFileSystem:
         """Whether a file that is mounted by itself has a null character."""
         return place in self._binary
 
-    def stored(self, place: str, /) -> Stored:
+    def stored(self, _place: str, found: os.stat_result, /) -> Stored:
         """Return the size of a file, without a digest."""
-        return Stored(b"", self.lstat(place).st_size)
+        return Stored(b"", found.st_size)
 
     def index_of(self, repository: str, /) -> list[str]:
         """Ask the server's git, if it has one."""

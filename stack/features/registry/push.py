@@ -94,6 +94,11 @@ class BlobSender:
             self._states.update({digest: ask(digest) for digest in unknown})
         return [digest for digest in digests if not self._states[digest]["Complete"]]
 
+    def assume_lacking(self, digests: Iterable[str]) -> None:
+        """Have blobs sent without asking about them; the server ignores those that it has."""
+        for digest in digests:
+            self._states.setdefault(digest, {"Received": 0, "Complete": False})
+
     def has_asked(self, digest: str) -> bool:
         """Whether `size_of` needs no request for a blob."""
         return digest in self._states

@@ -5,16 +5,10 @@ fetched again, and commands that run at the same time need no lock.
 """
 
 import contextlib
-import os
 import tempfile
 from pathlib import Path
 
 from stack.hosts.building.file_tree import sha256
-
-
-def users_cache() -> Path:
-    """Return the directory in which the client keeps its downloads."""
-    return Path(os.environ.get("XDG_CACHE_HOME") or "~/.cache", "stackyard").expanduser()
 
 
 def kept(cache: Path, digest: str) -> bytes | None:

@@ -11,6 +11,7 @@ from stack.compose.path_choices import PathChoices
 from stack.compose.source import Source, SourceFile
 from stack.project_files.cluster import NoCluster
 from stack.project_files.decision import decide
+from stack.project_files.digest_cache import DigestCache
 from stack.project_files.disk import ProjectDisk
 from stack.project_files.facts import Node, facts_of
 from stack.project_files.file_system import OwnFileSystem
@@ -120,7 +121,7 @@ def test_a_link_that_git_has_is_followed(site: Path) -> None:
 def test_a_link_that_appears_after_the_listing_is_not_opened(site: Path, place: str) -> None:
     run(site, f"{LINK}; ln -s .. uploads/up")
     with pytest.raises(OSError, match=place):
-        OwnFileSystem().content(str(site / place))
+        OwnFileSystem(DigestCache()).content(str(site / place))
 
 
 @pytest.mark.parametrize(

@@ -5,11 +5,13 @@ import base64
 import hashlib
 import json
 import random
+import re
 import shutil
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
 from pathlib import Path
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -37,20 +39,34 @@ from stack.engine_api.project_files import (
     unpack_archive,
 )
 from stack.errors import StackError
-from stack.features.registry.packs import has_packs, send_packs
+from stack.features.registry import packs
+from stack.features.registry.packs import blobs_of, send_packs
+from stack.features.registry.push import BlobSender
+from stack.project_files import packing
 from stack.project_files.content import LARGE, Packed
 from stack.project_files.disk import ProjectDisk
-from stack.project_files.packing import packed
 from tests.compat.memory_node import counting_ids
 from tests.support.manual_clock import ManualClock
 from tests.support.memory_store import MemoryStore
 from tests.support.remote_engine import Containers, RemoteAccessNode
+from tests.support.round_trips import RoundTrips
 from tests.unit.cluster.api.api_client import HeaderClient, cluster_client
 from tests.unit.cluster.features.registry.registry_client import no_line
 from tools.support.identities import credentials
 
 NOBODY = "127.0.0.1:1"
 PASSWORD = b"PASSWORD=correct horse battery staple"
+
+
+def packed(
+    stack: str,
+    local: str,
+    entries: tuple[Entry, ...],
+    parts: tuple[str, ...] = (),
+    overwrite: Overwrite | None = None,
+) -> Packed:
+    archive = Archive(entries=entries, parts=parts, overwrite=overwrite)
+    return ProjectDisk(local, "").packed(stack, local, archive)
 
 
 class Site:
@@ -100,7 +116,7 @@ class Site:
 
     async def has(self, path: Packed) -> bool:
         with self.client() as client:
-            return await asyncio.to_thread(has_packs, client, path.labels)
+            return bool(await asyncio.to_thread(blobs_of, client, path.labels.values()))
 
     async def send(self, path: Packed, stack: str = "shop") -> list[str]:
         said: list[str] = []
@@ -183,6 +199,74 @@ async def test_a_small_edit_sends_one_pack_and_the_earlier_state_stays_readable(
     assert sum(one.stat().st_size for one in site.blobs() - before) < 50_000
     assert await site.received(edited) == site.local()
     assert await site.received(first) == files
+
+
+async def test_all_blobs_are_asked_for_in_one_round_trip_and_sent_in_another(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    file = site.app / "2.model"
+    paths = [site.pack(), packed("shop", str(file), site.entries(file))]
+    round_trips = RoundTrips(monkeypatch)
+    with site.client() as client:
+        await asyncio.to_thread(send_packs, client, "shop", paths, lambda _: None)
+    methods = [{line.split()[0] for line in trip} for trip in round_trips.taken()]
+    assert methods == [{"GET"}, {"POST"}]
+    assert await site.received(paths[0]) == site.local()
+
+
+@pytest.mark.parametrize("is_damaged", [False, True])
+async def test_an_edit_asks_for_no_blob_unless_one_of_the_running_manifest_is_lost(
+    site: Site, monkeypatch: pytest.MonkeyPatch, *, is_damaged: bool
+) -> None:
+    token, site.token = site.token, ""
+    monkeypatch.setattr(packs, "_BATCH_BYTES", PACK_BYTES + 100)
+    await site.send(first := site.pack())
+    if is_damaged:
+        max(site.blobs(), key=lambda one: one.stat().st_size).unlink()
+    (site.app / "17.py").write_text("print(71)")
+    site.token = token
+    with site.client() as client:
+        [stored] = (await asyncio.to_thread(blobs_of, client, first.labels.values())).values()
+        round_trips = RoundTrips(monkeypatch)
+        await asyncio.to_thread(send_packs, client, "shop", [edited := site.pack()], stored=stored)
+    sent, *repairs = round_trips.taken()
+    assert [line.split()[0] for line in sent] == ["POST"] * len(
+        ["pack", "list", "manifest", "name"]
+    )
+    assert bool(repairs) == is_damaged
+    assert await site.received(edited) == site.local()
+
+
+async def test_many_questions_after_a_long_body_are_all_answered(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def ask(client: EngineClient) -> None:
+        client.timeout_s = 10
+        client.push_blob(digests[0], 0, 1 << 20, bytes(500_000), "")
+        BlobSender(client, print).lacking(digests)
+
+    digests = [f"sha256:{number:064x}" for number in range(40)]
+    round_trips = RoundTrips(monkeypatch)
+    with site.client() as client:
+        await asyncio.to_thread(ask, client)
+        client._may_be_older = True  # whose server would stop answering
+        await asyncio.to_thread(ask, client)
+    assert [len(trip) for trip in round_trips.taken() if len(trip) > 1] == [40, 30, 10]
+
+
+async def test_an_edit_sends_only_a_part_of_a_long_listing(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert packing._RARE_DIGEST.match(msgspec.msgpack.encode(bytes(32)))
+    monkeypatch.setattr(packing, "_RARE_DIGEST", re.compile(rb"\xc4\x20[\x00-\x07]"))
+    monkeypatch.setattr(packing, "_MIN_PART_BYTES", 100)
+    await site.send(first := site.pack())
+    (site.app / "17.py").write_text("print(71)")
+    await site.send(edited := site.pack())
+    listing = [blob for blob in edited.blobs[1:-1] if not blob.pieces]
+    new = [blob for blob in listing if blob not in first.blobs]
+    assert len(new) <= len(["sizes", "entry", "packs"]) < len(listing)
+    assert await site.received(edited) == site.local()
 
 
 async def test_a_node_fetches_only_the_packs_that_it_reads_and_each_once(site: Site) -> None:
@@ -275,9 +359,9 @@ async def test_a_wrong_key_opens_nothing(site: Site) -> None:
     await site.send(path := site.pack())
     named = bytearray(unpack_archive(path.archive).packs)
     named[-8] ^= 1
-    for packs in (bytes(named), b"no packs"):
+    for listing in (bytes(named), b"no packs"):
         with pytest.raises(InvalidArgument, match="damaged"):
-            async with opened_files(Archive(packs=packs), site):
+            async with opened_files(Archive(packs=listing), site):
                 pass
 
 
