@@ -233,6 +233,10 @@ class EngineClient(Connection):
         path = f"/stackyard/images/blobs/{digest}/content"
         return self.stream(path, {"image": image}, timeout_s=_BLOB_TIMEOUT_S)
 
+    def small_blob(self, digest: str, image: str) -> bytes:
+        """Return what `read_blob` yields, with a request that can be read ahead."""
+        return self.request("GET", f"/stackyard/images/blobs/{digest}/content", {"image": image})
+
     def push_blob(self, digest: str, offset: int, size: int, data: bytes, push: str) -> Json:
         """Send a part of a blob; `push` is the push's ID. Returns the same as `pushed_blob`."""
         query = {"offset": offset, "size": size, "push": push}

@@ -60,10 +60,16 @@ class LocalEngine(Connection):
 
     def image_id(self, image: str) -> str:
         """Return the ID of an image, "" if the engine does not have it."""
+        shown = self.inspect(image)
+        return "" if shown is None else str(shown.get("Id"))
+
+    def inspect(self, image: str) -> Json | None:
+        """Return what the engine shows of an image, None if it does not have it."""
         try:
-            return str(self.request("GET", f"/images/{quote(image, safe='/:@')}/json").get("Id"))
+            shown: Json = self.request("GET", f"/images/{quote(image, safe='/:@')}/json")
         except NotFound:
-            return ""
+            return None
+        return shown
 
     def platform(self, image: str) -> tuple[str, str]:
         """Return the architecture and the operating system that an image is made for."""

@@ -5,8 +5,8 @@ up`` does. `stack.console.image_options` finds out which images these are.
 """
 
 from collections.abc import Callable, Collection, Mapping, Sequence
-from contextlib import suppress
-from functools import cache
+from contextlib import AbstractContextManager, nullcontext, suppress
+from functools import cache, partial
 
 import click
 from msgspec.structs import replace
@@ -34,7 +34,7 @@ from stack.deploy.building.build import (
     why_not_built,
 )
 from stack.deploy.building.build_order import with_bases
-from stack.deploy.building.build_platforms import for_nodes
+from stack.deploy.building.build_platforms import for_nodes, platform_reads
 from stack.deploy.images.image_digests import Distribution, Unbuilt, image_of
 from stack.deploy.planning.plan_file import PlanFile, check_plan
 from stack.deploy.planning.stack_reader import read_stack
@@ -44,8 +44,8 @@ from stack.engine.client import EngineClient
 from stack.engine.local_engine import LocalEngine
 from stack.errors import ComposeError, EngineError, EngineUnreachable, StackError, UsageError
 from stack.features.registry.node_builds import reporting_builds
-from stack.features.registry.push import as_if_pushed, check_server, push_images
-from stack.features.registry.rebuilds import Rebuilds
+from stack.features.registry.push import as_if_pushed, check_server, name_checks, push_images
+from stack.features.registry.rebuilds import Rebuilds, rebuild_reads
 from stack.help_layout import SectionedCommand
 from stack.translate.object_names import full_image
 from stack.translate.stack_spec import StackSpec
@@ -202,23 +202,25 @@ def built_stack(
         UsageError: ``--build-only`` names a service that the project does not build.
     """
     chosen = _images_to_build(loaded, images.build_only)
-    wanted = deployable(loaded, lambda: client, strict=strict)
-    used = {full_image(image_of(one)) for one in wanted.services} & chosen
-    builds = with_bases(loaded.builds, used)
-    if not builds:
-        return wanted
-    judge(client, wanted)
-    names = [one.image for one in builds if full_image(one.image) in chosen]
-    check_server(client, names)
-    for_run = used if images.is_for_run else ()
-    engine = _build_for(client, loaded, builds, for_run, is_pushed=len(names) == len(builds))
+    candidates = [one.image for one in loaded.builds if full_image(one.image) in chosen]
+    with _reading_for_builds(client, loaded, candidates):
+        wanted = deployable(loaded, lambda: client, strict=strict)
+        used = {full_image(image_of(one)) for one in wanted.services} & chosen
+        builds = with_bases(loaded.builds, used)
+        if not builds:
+            return wanted
+        judge(client, wanted)
+        names = [one.image for one in builds if full_image(one.image) in chosen]
+        check_server(client, names)
+        rebuilds = Rebuilds(client, loaded, builds)
+        for_run = used if images.is_for_run else ()
+        engine = _build_for(client, loaded, builds, for_run, is_pushed=len(names) == len(builds))
     if images.resolve != "never" and not loaded.compose.is_preview:
         not_by_hand = [one.image for one in loaded.builds] if images.build_only else names
         local = [name for name in images_without_registry(wanted, not_by_hand) if engine.has(name)]
-        names += [name for name in local if _is_of_no_registry(client, name, wanted.name)]
+        names += _of_no_registry(client, local, wanted.name)
     if images.is_for_run:
         return pin_images(wanted, push_for_run(engine, client, names, used, wanted.name))
-    rebuilds = Rebuilds(client, loaded, builds)
     if plan is not None and not is_dry:  # first, as later deployments take what was pushed last
         foreseen = pin_images(wanted, as_if_pushed(engine, client, names, rebuilds))
         observed = read_stack(client, foreseen)
@@ -229,6 +231,19 @@ def built_stack(
         pushed = push_images(engine, client, names, show_progress, wanted.name, rebuilds)
     print_warnings(rebuilds.warnings(_advice_for_deployment))
     return pin_images(wanted, pushed)
+
+
+def _reading_for_builds(
+    client: EngineClient, loaded: Loaded, images: Sequence[str]
+) -> AbstractContextManager[None]:
+    """Return a context in which the questions before the builds of `images` share a round trip."""
+    if not images:
+        return nullcontext()
+    return client.reading_ahead(
+        *name_checks(client, images),
+        *platform_reads(client),
+        *rebuild_reads(client, loaded.compose.name),
+    )
 
 
 def _images_to_build(loaded: Loaded, services: Sequence[str]) -> set[str]:
@@ -286,6 +301,13 @@ def _build_for(
     return LocalEngine(endpoint)
 
 
+def _of_no_registry(client: EngineClient, images: Sequence[str], stack: str) -> list[str]:
+    """Return the images for which `_is_of_no_registry` holds; it takes one round trip."""
+    lookups = [partial(client.distribution, image, stack=stack) for image in images]
+    with client.reading_ahead(*lookups, *name_checks(client, images)):
+        return [image for image in images if _is_of_no_registry(client, image, stack)]
+
+
 def _is_of_no_registry(client: EngineClient, image: str, stack: str) -> bool:
     """Whether no outside registry has an image, and the cluster would accept a push of it."""
     with suppress(EngineError):  # no registry has it
@@ -313,7 +335,8 @@ def supply_images(
     Raises:
         StackError: a missing image cannot be built here; nothing was pushed.
     """
-    wanted = _without_unbuildable(client, lacking)
+    with client.reading_ahead(*name_checks(client, lacking)):
+        wanted = _without_unbuildable(client, lacking)
     if not wanted:
         return {}
     engine = LocalEngine(building_engine())
@@ -332,10 +355,11 @@ def supply_images(
             print_warnings([f"deployments now use the pushed {image} instead of pulling it"])
     stack = loaded.compose.name
     builds = with_bases(builds, to_build)
-    _build_for(client, loaded, builds, to_build if is_for_run else ())
+    with client.reading_ahead(*platform_reads(client), *rebuild_reads(client, stack)):
+        rebuilds = Rebuilds(client, loaded, builds)
+        _build_for(client, loaded, builds, to_build if is_for_run else ())
     if is_for_run:
         return push_for_run(engine, client, to_push, to_build, stack)
-    rebuilds = Rebuilds(client, loaded, builds)
     pushed = push_images(engine, client, to_push, show_progress, stack, rebuilds)
     print_warnings(rebuilds.warnings(_advice_for_policy))
     return pushed

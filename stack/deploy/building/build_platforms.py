@@ -10,6 +10,7 @@ This module matches text of Docker's plugin buildx.
 import os
 import re
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -102,6 +103,16 @@ def for_nodes(
     return tuple(reversed(fitted))
 
 
+def platform_reads(client: EngineClient) -> list[Callable[[], object]]:
+    """Return the requests of `for_nodes`, for a command that reads them ahead with others."""
+    return [client.nodes, partial(_stored_platforms, client)]
+
+
+def _stored_platforms(client: EngineClient) -> list[str]:
+    """Return the platforms for which the managers store images."""
+    return client.pushed_blob(UNKNOWN_DIGEST, f"image@{UNKNOWN_DIGEST}").get("StoreFor") or []
+
+
 class _Cluster:
     """The platforms of a cluster's nodes, as far as the client may know them."""
 
@@ -113,8 +124,7 @@ class _Cluster:
         try:
             nodes = [node for node in client.nodes() if _platform_of(node)]
             if not nodes:  # a deploy token sees no details, but learns what it would have to store
-                stored = client.pushed_blob(UNKNOWN_DIGEST, f"image@{UNKNOWN_DIGEST}")
-                self._of_all_nodes = stored.get("StoreFor") or []
+                self._of_all_nodes = _stored_platforms(client)
         except StackError:  # commands that need the cluster report that
             return
         active = [node for node in nodes if node["Spec"].get("Availability") == "active"]

@@ -15,8 +15,9 @@ from stack.engine.client import EngineClient
 from stack.engine.local_engine import LocalEngine
 from stack.engine.payloads import Json
 from stack.features.migrate.facts import Facts
+from stack.features.registry.blob_sender import BlobSender, name_image
 from stack.features.registry.image_source import image_source
-from stack.features.registry.push import BlobSender, name_image
+from stack.features.registry.known_layers import KnownLayers
 from stack.features.registry.relay import digest_of
 from stack.translate.object_names import pinned_image, scoped
 from stack.translate.stack_spec import StackSpec
@@ -31,7 +32,11 @@ def store_images(
     stack = facts.compose.name
     stored: dict[str, Distribution] = {}
     digests: dict[str, str] = {}  # by image ID
-    with closing(BlobSender(client, say)) as sender, image_source(engine, sender) as source:
+    with (
+        closing(BlobSender(client, say)) as sender,
+        closing(KnownLayers()) as known,
+        image_source(engine, sender, known) as source,
+    ):
         for service in facts.services:
             image_id = facts.containers_of(service.name)[0].image_id
             name = service.image.partition("@")[0]

@@ -14,7 +14,8 @@ from stack.engine.local_engine import LocalEngine, find_local_engine
 from stack.engine.payloads import Json
 from stack.engine_api.well_known import CLEANUP_LABEL
 from stack.engine_api.wording import SizeStyle, format_size
-from stack.features.registry.push import check_server, push_images, short_digest
+from stack.features.registry.blob_sender import short_digest
+from stack.features.registry.push import check_server, push_images
 from stack.translate.object_names import pinned_image
 
 _COLUMNS = table_columns("Name=IMAGE", "Digest", "Size", "Pushed", "Author=BY", "Stacks=FOR STACKS")

@@ -6,6 +6,7 @@ hold an image for several platforms, and only ``index.json`` lists all of those 
 """
 
 import json
+import re
 import tarfile
 from collections.abc import Iterator
 from typing import IO, Final, NamedTuple
@@ -14,6 +15,7 @@ from stack.engine.payloads import Json
 
 _FILE_LIST: Final = "manifest.json"
 _INDEX: Final = "index.json"
+_BLOB_NAME: Final = re.compile(r"blobs/sha256/([0-9a-f]{64})")
 
 
 class ImageFiles(NamedTuple):
@@ -49,6 +51,11 @@ class ImageArchive:
             raise ValueError(f"{name} is not a file")
         return file
 
+    def real_name(self, name: str) -> str:
+        """Return the name of a file, or of the file to which a link leads."""
+        with self.open(name) as file:
+            return file.name
+
     def _images_below(self, index: Json) -> Iterator[ImageFiles]:
         """Yield the images of an index, without attestations and those that were never pulled."""
         for part in index.get("manifests") or ():
@@ -68,6 +75,12 @@ class ImageArchive:
         with self.open(name) as file:
             content: Json = json.load(file)
         return content
+
+
+def digest_in(name: str) -> str:
+    """Return the digest of a file that the OCI image layout names after it, "" for another file."""
+    found = _BLOB_NAME.fullmatch(name)
+    return f"sha256:{found[1]}" if found else ""
 
 
 def _file_of(descriptor: Json) -> str:

@@ -14,6 +14,7 @@ from stack.engine.local_engine import LocalEngine
 from stack.engine.ssh_forwarding import forwarded_port
 from stack.errors import StackError
 from stack.features.registry.export import send_exported
+from stack.features.registry.known_layers import KnownLayers
 from stack.features.registry.relay import PushRegistry, Target
 from stack.translate.object_names import pinned_image
 
@@ -23,9 +24,12 @@ _NOT_IN_PATHS: Final = re.compile(r"[^a-z0-9._/-]+")
 class ImageSource:
     """Sends images of one engine to the target of a registry."""
 
-    def __init__(self, engine: LocalEngine, registry: PushRegistry, *, may_push: bool) -> None:
+    def __init__(
+        self, engine: LocalEngine, registry: PushRegistry, known: KnownLayers, *, may_push: bool
+    ) -> None:
         self._engine = engine
         self._registry = registry
+        self._known = known
         self._may_push = may_push
 
     def send(self, image: str) -> bytes:
@@ -41,7 +45,7 @@ class ImageSource:
                 if self._registry.was_reached:
                     raise
                 self._may_push = False
-        return send_exported(self._engine, image, self._registry.target)
+        return send_exported(self._engine, image, self._registry.target, self._known)
 
     def _push(self, image: str) -> bytes:
         """Have the engine push an image; returns its manifest."""
@@ -65,11 +69,11 @@ class ImageSource:
 
 
 @contextmanager
-def image_source(engine: LocalEngine, target: Target) -> Iterator[ImageSource]:
+def image_source(engine: LocalEngine, target: Target, known: KnownLayers) -> Iterator[ImageSource]:
     """Yield a source that sends the images of `engine` to `target`."""
     with ExitStack() as opened:
         registry = opened.enter_context(PushRegistry(target))
         may_push = True
         if engine.endpoint.scheme == "ssh":
             may_push = opened.enter_context(forwarded_port(engine.endpoint, registry.address))
-        yield ImageSource(engine, registry, may_push=may_push)
+        yield ImageSource(engine, registry, known, may_push=may_push)

@@ -17,29 +17,41 @@ def reporting_builds(
 ) -> Iterator[None]:
     """Report the builds inside the context, also if they fail; a token cannot build on a node.
 
-    The cluster ignores the report unless `engine` is that of a node. With `is_pushed`, the managers
+    Nothing is sent unless `engine` has the ID or the name of a node. With `is_pushed`, the managers
     are about to get the images, so that the node's are not the only copies.
     """
     if client is None or client.endpoint.token:
         yield
         return
     before = _info(engine)
+    node = (before.get("Swarm") or {}).get("NodeID") or before.get("Name")
+    if not before.get("SystemTime") or not _may_be_node(client, node):
+        yield
+        return
     names: list[str] = []
     try:
         yield
         names = [name for build in builds for name in (build.image, *build.tags)]
     finally:
-        if before.get("SystemTime"):
-            report = {
-                "Node": (before.get("Swarm") or {}).get("NodeID") or before.get("Name"),
-                "Engine": before.get("ID"),
-                "Began": before["SystemTime"],
-                "Ended": _info(engine).get("SystemTime"),
-                "Images": names,
-                "IsPushed": is_pushed,
-            }
-            with suppress(StackError):  # a build also works without a cluster
-                client.request("POST", "/stackyard/images/built", None, report)
+        report = {
+            "Node": node,
+            "Engine": before.get("ID"),
+            "Began": before["SystemTime"],
+            "Ended": _info(engine).get("SystemTime"),
+            "Images": names,
+            "IsPushed": is_pushed,
+        }
+        with suppress(StackError):  # a build also works without a cluster
+            client.request("POST", "/stackyard/images/built", None, report)
+
+
+def _may_be_node(client: EngineClient, name: str | None) -> bool:
+    """Whether a node has this ID or host name, or the nodes are unknown."""
+    try:
+        nodes = client.nodes()
+    except StackError:
+        return True
+    return any(name in {one["ID"], (one.get("Description") or {}).get("Hostname")} for one in nodes)
 
 
 def _info(endpoint: Endpoint) -> Json:

@@ -22,7 +22,7 @@ from stack.engine.client import EngineClient
 from stack.engine_api.packs import PACK_BYTES, PACKS_LABEL, repository_of
 from stack.engine_api.wording import format_size
 from stack.errors import EngineError, NotFound
-from stack.features.registry.push import BlobSender, ImageName
+from stack.features.registry.blob_sender import BlobSender, ImageName
 from stack.project_files.content import Blob, Packed
 from stack.project_files.layout import some
 from stack.project_files.packing import content_of

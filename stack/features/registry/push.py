@@ -1,203 +1,49 @@
 """Pushes images of the local engine to the managers of a cluster, without an outside registry.
 
-`stack.features.registry.image_source` gets the blobs from the engine. Those that the cluster lacks
-are sent in chunks, so that a push continues where it has stopped after a lost connection, or when
-the command is run again. A dry run gets the blobs in the same way, because only that reveals the
-digests, but sends nothing. A build that `rebuilds` finds to be the same as the running image is not
-sent either: the running image gets its name.
+A release takes two round trips, however many images and layers it has. The first asks about the
+blobs that `known_layers` expects. Then `image_source` gets the others from the engine, and the
+second round trip sends them and names the images. Only large blobs take further round trips.
+
+A dry run gets the blobs in the same way, because only that reveals the digests, but sends nothing.
+A build that `rebuilds` finds to be the same as the running image is not sent either: the running
+image gets its name.
 """
 
 import json
-import os
-import time
-from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import closing, nullcontext
 from functools import partial
-from io import BytesIO
-from queue import LifoQueue
-from typing import BinaryIO, Final, NamedTuple
+from typing import BinaryIO, NamedTuple
 
-from stack.console.output.tables import short_id
 from stack.deploy.building.build import UNKNOWN_DIGEST
 from stack.deploy.images.image_digests import Distribution
 from stack.engine.client import EngineClient
 from stack.engine.local_engine import LocalEngine
 from stack.engine.payloads import Json
 from stack.engine_api.wording import format_size
-from stack.errors import EngineError, Unavailable, UsageError
+from stack.errors import UsageError
+from stack.features.registry.blob_sender import BlobSender, ImageName
 from stack.features.registry.held_blobs import HeldBlobs
-from stack.features.registry.image_source import ImageSource, image_source
+from stack.features.registry.image_source import image_source
+from stack.features.registry.known_layers import KnownLayers
 from stack.features.registry.rebuilds import Rebuilds
 from stack.features.registry.relay import digest_of
 
-CHUNK_BYTES: Final = 4 * 1024 * 1024
-CONNECTIONS: Final = 3
-"""Large layers that are sent at a time; each connection over SSH is a process."""
 
-COPY_FOR_S: Final = 600.0
-"""How long a push waits until a majority of the managers has copied an image."""
-
-_PUSH_ID_BYTES: Final = 8
-_MAX_UNASKED_BYTES: Final = 256 * 1024
-"""Sending so much takes about as long as asking whether it is needed: 100 ms at 20 Mbit/s."""
-
-
-class ImageName(NamedTuple):
-    """A name to give to an image; the members are the arguments of `name_image`."""
+class _Taken(NamedTuple):
+    """An image that the engine has handed over."""
 
     image: str
-    digest: str
-    shown: str = ""
-    stack: str = ""
-    inputs: str = ""
+    manifest: bytes
+    digest: str  # to deploy: that of the manifest, or of the running image that stays
+    blobs: Sequence[str]  # that no earlier image of the push has brought
 
 
-class BlobSender:
-    """Sends the blobs of one push to the cluster; may be used from several threads.
+class _LocalImage(NamedTuple):
+    """An image by the IDs that its engine shows."""
 
-    It asks once about each blob, as the server keeps what it has shown to a push that still runs.
-    """
-
-    def __init__(self, client: EngineClient, notify: Callable[[str], None]) -> None:
-        client.is_patient = True  # an upload goes on where a restart has interrupted it
-        self._notify = notify
-        self._id = os.urandom(_PUSH_ID_BYTES).hex()  # the server tells pushes apart by it
-        self._client = client
-        self._others = [client.another() for _ in range(CONNECTIONS - 1)]
-        self._idle: LifoQueue[EngineClient] = LifoQueue()
-        for one in (*self._others, client):  # the open connection is lent first
-            self._idle.put(one)
-        self._states: dict[str, Json] = {}  # the server's last word on each blob
-        self._refusal: EngineError | None = None  # after one, the server has removed what was sent
-        self._sent: Counter[str] = Counter()  # bytes by digest
-
-    @property
-    def sent_bytes(self) -> int:
-        """How much has been sent of all blobs."""
-        return self._sent.total()
-
-    def sent_bytes_of(self, digests: Iterable[str]) -> int:
-        """Return how much has been sent of some blobs."""
-        return sum(self._sent[digest] for digest in digests)
-
-    def close(self) -> None:
-        """Close all connections except the command's own."""
-        for client in self._others:
-            client.close()
-
-    def lacking(self, digests: Collection[str]) -> list[str]:
-        """Return the blobs that the cluster lacks, wholly or in part; it takes one round trip."""
-        ask = partial(self._client.pushed_blob, push=self._id)
-        unknown = [digest for digest in digests if digest not in self._states]
-        with self._client.reading_ahead(*(partial(ask, digest) for digest in unknown)):
-            self._states.update({digest: ask(digest) for digest in unknown})
-        return [digest for digest in digests if not self._states[digest]["Complete"]]
-
-    def assume_lacking(self, digests: Iterable[str]) -> None:
-        """Have blobs sent without asking about them; the server ignores those that it has."""
-        for digest in digests:
-            self._states.setdefault(digest, {"Received": 0, "Complete": False})
-
-    def has_asked(self, digest: str) -> bool:
-        """Whether `size_of` needs no request for a blob."""
-        return digest in self._states
-
-    def size_of(self, digest: str) -> int | None:
-        """Return the size of a blob that the cluster has, None if it is missing or partial."""
-        state = self._state(self._client, digest)
-        return state["Received"] if state["Complete"] else None
-
-    def reserve(self, digest: str, size: int) -> None:
-        """Let the server refuse a blob that does not fit, before it is downloaded."""
-        self._client.push_blob(digest, 0, size, b"", self._id)
-
-    def send(self, digest: str, size: int, content: BinaryIO) -> None:
-        """Send what the cluster lacks of a blob.
-
-        Raises:
-            StackError: the server refuses it, or cannot be reached for a minute.
-        """
-        with self._client_for(size) as client:
-            state = self._state(client, digest)
-            if state["Received"] and not state["Complete"]:
-                received = format_size(state["Received"])
-                self._notify(f"{short_digest(digest)}: continuing at {received}")
-            while not state["Complete"]:
-                offset = state["Received"]
-                content.seek(offset)
-                state = self._write(client, digest, offset, size, content.read(CHUNK_BYTES))
-
-    def finish(self, blobs: Mapping[str, bytes], names: Sequence[ImageName]) -> list[Json]:
-        """Send the last blobs, each of at most `CHUNK_BYTES`, and name images, in one round trip.
-
-        Returns what `name_image` does for each name, and raises as `send` does.
-        """
-        unknown = {digest: one for digest, one in blobs.items() if digest not in self._states}
-        if sum(map(len, unknown.values())) > _MAX_UNASKED_BYTES:
-            self.lacking(unknown)
-        writes = []
-        for digest, content in blobs.items():
-            state = self._states.get(digest, {"Received": 0, "Complete": False})
-            if not state["Complete"]:
-                offset = state["Received"]
-                size = len(content)
-                writes.append(
-                    partial(self._write, self._client, digest, offset, size, content[offset:])
-                )
-        namings = [
-            partial(
-                name_image,
-                self._client,
-                name.image,
-                name.digest,
-                self._notify,
-                name.shown,
-                stack=name.stack,
-                inputs=name.inputs,
-            )
-            for name in names
-        ]
-        with self._client.reading_ahead(*writes, *namings):
-            states = [write() for write in writes]
-            if all(state["Complete"] for state in states):
-                return [naming() for naming in namings]
-        for digest, content in blobs.items():  # an earlier push has left a part of one
-            self.send(digest, len(content), BytesIO(content))
-        return [naming() for naming in namings]
-
-    def _state(self, client: EngineClient, digest: str) -> Json:
-        if digest not in self._states:
-            self._states[digest] = client.pushed_blob(digest, push=self._id)
-        return self._states[digest]
-
-    def _write(
-        self, client: EngineClient, digest: str, offset: int, size: int, chunk: bytes
-    ) -> Json:
-        """Send a chunk of a blob, and return the blob's new state."""
-        if self._refusal is not None:
-            raise self._refusal
-        try:
-            state = client.push_blob(digest, offset, size, chunk, self._id)
-        except EngineError as error:
-            if not isinstance(error, Unavailable):
-                self._refusal = self._refusal or error
-            raise
-        self._states[digest] = state
-        self._sent[digest] += max(0, state["Received"] - offset)
-        return state
-
-    @contextmanager
-    def _client_for(self, size: int) -> Iterator[EngineClient]:
-        """Lend the command's connection, or for a large blob another one while that is in use."""
-        if size <= CHUNK_BYTES:
-            yield self._client
-            return
-        client = self._idle.get()
-        try:
-            yield client
-        finally:
-            self._idle.put(client)
+    id: str
+    diff_ids: Sequence[str]  # of its layers, the lowest first
 
 
 class _DryRunSender(BlobSender):
@@ -206,6 +52,9 @@ class _DryRunSender(BlobSender):
     def __init__(self, client: EngineClient) -> None:
         super().__init__(client, lambda _: None)
         self._sizes: dict[str, int] = {}
+
+    def has_asked(self, digest: str) -> bool:
+        return digest in self._sizes or super().has_asked(digest)
 
     def size_of(self, digest: str) -> int | None:
         return self._sizes[digest] if digest in self._sizes else super().size_of(digest)
@@ -247,24 +96,20 @@ def push_images(
         UsageError: the engine does not have an image.
         StackError: the cluster refuses one.
     """
-    for image in images:
-        if "@" in image or not engine.has(image):
-            raise UsageError(
-                f"{image}: no such image on the Docker Engine at {engine.endpoint.url}"
-            )
-    sender = BlobSender(client, notify)
+    with closing(BlobSender(client, notify)) as sender, closing(HeldBlobs(sender)) as held:
+        taken = _take(engine, images, sender, held, rebuilds)
+        names = []
+        for one in taken:
+            inputs = rebuilds.inputs_of(one.image) if rebuilds is not None else ""
+            names.append(ImageName(one.image, one.digest, stack=stack, inputs=inputs))
+        named = sender.finish(held.small_blobs(), names)
     pushed = {}
-    with closing(sender), closing(HeldBlobs(sender)) as held, image_source(engine, held) as source:
-        for image in images:
-            before = sender.sent_bytes
-            manifest, digest = _send(image, source, held, rebuilds)
-            inputs = rebuilds.inputs_of(image) if rebuilds is not None else ""
-            found = name_image(client, image, digest, notify, stack=stack, inputs=inputs)
-            outcome = f"{format_size(sender.sent_bytes - before)} sent"
-            if digest != digest_of(manifest):
-                outcome += "; the running image has the same files and settings, and stays"
-            notify(f"{image}: pushed, {outcome}")
-            pushed[image] = Distribution(digest, tuple(found.get("Platforms") or ()))
+    for one, found in zip(taken, named, strict=True):
+        outcome = f"{format_size(sender.sent_bytes_of(one.blobs))} sent"
+        if one.digest != digest_of(one.manifest):
+            outcome += "; the running image has the same files and settings, and stays"
+        notify(f"{one.image}: pushed, {outcome}")
+        pushed[one.image] = Distribution(one.digest, tuple(found.get("Platforms") or ()))
     return pushed
 
 
@@ -272,33 +117,77 @@ def as_if_pushed(
     engine: LocalEngine, client: EngineClient, images: list[str], rebuilds: Rebuilds | None = None
 ) -> dict[str, Distribution]:
     """Return what `push_images` would, and change nothing in the cluster."""
-    found = {}
-    with closing(HeldBlobs(_DryRunSender(client))) as held, image_source(engine, held) as source:
-        for image in images:
-            manifest, digest = _send(image, source, held, rebuilds)
-            found[image] = Distribution(digest, _platforms(engine, image, manifest))
-    return found
+    with closing(_DryRunSender(client)) as sender, closing(HeldBlobs(sender)) as held:
+        taken = _take(engine, images, sender, held, rebuilds)
+    return {
+        one.image: Distribution(one.digest, _platforms(engine, one.image, one.manifest))
+        for one in taken
+    }
 
 
-def _send(
-    image: str, source: ImageSource, held: HeldBlobs, rebuilds: Rebuilds | None
-) -> tuple[bytes, str]:
-    """Send an image unless the running one stays; returns its manifest and the digest to deploy."""
-    if rebuilds is None or not rebuilds.may_keep(image):
-        manifest = source.send(image)
-        return manifest, digest_of(manifest)
-    held.hold()
-    manifest = source.send(image)
-    if kept := rebuilds.kept_digest(image, digest_of(manifest), held):
-        held.close()
-        return manifest, kept
-    held.release()
-    return manifest, digest_of(manifest)
+def _take(
+    engine: LocalEngine,
+    images: Sequence[str],
+    sender: BlobSender,
+    held: HeldBlobs,
+    rebuilds: Rebuilds | None,
+) -> list[_Taken]:
+    """Have the engine hand over what the cluster lacks of images, unless the running ones stay."""
+    local = {image: _inspect(engine, image) for image in images}
+    taken = []
+    with closing(KnownLayers()) as known, image_source(engine, held, known) as source:
+        ids = (key for one in local.values() for key in (one.id, *one.diff_ids))
+        likely = dict.fromkeys(known.likely_blobs(ids))
+        with rebuilds.fetching_running(likely) if rebuilds is not None else nullcontext():
+            present = likely.keys() - sender.lacking(likely)
+        for image, shown in local.items():
+            judge = rebuilds if rebuilds is not None and rebuilds.may_keep(image) else None
+            # Above layers that were pushed before, the others are hardly ever in the cluster. An
+            # engine on another host must not send a layer in vain, so its blobs are asked about.
+            is_successor = not present.isdisjoint(known.likely_blobs(shown.diff_ids))
+            is_rest_new = is_successor and engine.endpoint.scheme == "unix"
+            held.begin_image(holds_large=judge is not None, is_rest_new=is_rest_new)
+            manifest = source.send(image)
+            _remember(known, shown, manifest, held)
+            kept = judge.kept_digest(image, digest_of(manifest), held) if judge else ""
+            if kept:
+                held.discard_image()
+                taken.append(_Taken(image, manifest, kept, ()))
+            else:
+                taken.append(_Taken(image, manifest, digest_of(manifest), held.end_image()))
+    return taken
 
 
-def short_digest(digest: str) -> str:
-    """Return the beginning of a digest without its algorithm, as Docker's client shows it."""
-    return short_id(digest.removeprefix("sha256:"))
+def _inspect(engine: LocalEngine, image: str) -> _LocalImage:
+    shown = None if "@" in image else engine.inspect(image)
+    if shown is None:
+        raise UsageError(f"{image}: no such image on the Docker Engine at {engine.endpoint.url}")
+    return _LocalImage(shown.get("Id", ""), (shown.get("RootFS") or {}).get("Layers") or ())
+
+
+def _remember(known: KnownLayers, image: _LocalImage, manifest: bytes, held: HeldBlobs) -> None:
+    """Note the blobs of an image for its next push.
+
+    The engine shows the layers of one platform. Those of the others go by the same positions.
+    """
+    others = [digest_of(manifest)]
+    for part in _parts(json.loads(manifest), held):
+        others.append(part["config"]["digest"])
+        for diff_id, layer in zip(image.diff_ids, part.get("layers") or (), strict=False):
+            known.note_blobs(diff_id, [layer["digest"]])
+    known.note_blobs(image.id, others)
+
+
+def _parts(manifest: Json, held: HeldBlobs) -> Iterator[Json]:
+    """Yield the manifest of each platform of an image."""
+    if "config" in manifest:
+        yield manifest
+    for part in manifest.get("manifests") or ():
+        is_attestation = (part.get("platform") or {}).get("architecture") == "unknown"
+        file = None if is_attestation else held.open(part["digest"])
+        if file is not None:
+            with file:
+                yield from _parts(json.load(file), held)
 
 
 def _platforms(engine: LocalEngine, image: str, manifest: bytes) -> tuple[Json, ...]:
@@ -310,34 +199,3 @@ def _platforms(engine: LocalEngine, image: str, manifest: bytes) -> tuple[Json, 
         for architecture, system in dict.fromkeys(pairs or [engine.platform(image)])
         if architecture and architecture != "unknown"  # attestations have "unknown"
     )
-
-
-def name_image(
-    client: EngineClient,
-    image: str,
-    digest: str,
-    notify: Callable[[str], None],
-    shown: str = "",
-    *,
-    stack: str = "",
-    inputs: str = "",
-) -> Json:
-    """Name the image, and wait until a majority of the managers has it.
-
-    Warnings call it `shown`, if that is given. `stack` is as for `push_images`, and `inputs` is the
-    digest of what the image was built from.
-    """
-    shown = shown or image
-    deadline_s = time.monotonic() + COPY_FOR_S
-    while True:
-        found = client.push_image(image, digest, stack, inputs)
-        if found["Copies"] * 2 > found["Managers"]:
-            for warning in found.get("Warnings") or ():
-                notify(f"warning: {shown}: {warning}")
-            return found
-        if not found["Pending"] or time.monotonic() > deadline_s:
-            notify(
-                f"warning: {shown}: only {found['Copies']} of {found['Managers']} managers have it "
-                "so far; the others copy it once they are reachable"
-            )
-            return found

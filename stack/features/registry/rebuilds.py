@@ -8,11 +8,13 @@ changed the build's inputs (`stack.deploy.building.build_inputs`).
 The running image is read from the manager, so it does not matter which client has pushed it.
 """
 
+import json
 import tempfile
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import cache, partial
+from io import BytesIO
 from typing import IO, Final, NamedTuple
 
 from stack.compose.builds import Build
@@ -32,6 +34,9 @@ from stack.features.registry.image_content import differences
 from stack.translate.object_names import full_image
 
 _NAMED_DIFFERENCES: Final = 3
+_MAX_EARLY_BLOB_BYTES: Final = 256 * 1024
+"""A running image's blob of this size is fetched in case it is needed, to save a round trip."""
+
 _JOB_MODES: Final = frozenset({"ReplicatedJob", "GlobalJob"})
 
 Advice = Callable[[Sequence[str]], str]
@@ -55,11 +60,44 @@ class Rebuilds:
         self._running = _images_with_data(client, loaded.compose.name)
         self._verdicts: dict[tuple[str, str, str], _Verdict] = {}
         self._warnings: dict[str, str] = {}  # by the image's full name
+        self._formers: dict[str, Json] = {}  # what the manager has said of running images
+        self._fetched: dict[str, bytes] = {}  # their small blobs
         self.inputs_of = cache(self._inputs_of)
 
     def may_keep(self, image: str) -> bool:
         """Whether a service with data runs an image of this name, and this command has built it."""
         return full_image(image) in self._running and full_image(image) in self._builds
+
+    @contextmanager
+    def fetching_running(self, likely: Collection[str]) -> Iterator[None]:
+        """Fetch what comparisons begin with, for all images together.
+
+        The first round trip is shared with the requests in the context. `likely` are the blobs that
+        the builds are expected to have, which need no comparison.
+        """
+        client = self._client
+        digests = (digest for name in self._builds for digest in self._running.get(name, ()))
+        images = [digest for digest in digests if digest not in likely]
+        states = [partial(client.pushed_image, image) for image in images]
+        manifests = {image: partial(client.small_blob, image, image) for image in images}
+        with client.reading_ahead(*states, *manifests.values()):
+            yield
+            with suppress(EngineError):  # the comparison asks again, and reports it
+                self._formers = {image: client.pushed_image(image) for image in images}
+            self._fetch(manifests)
+        parts = {
+            digest: partial(client.small_blob, digest, image)
+            for image in images
+            for digest in _small_parts(self._fetched.get(image, b""))
+            if digest not in likely
+        }
+        with client.reading_ahead(*parts.values()):
+            self._fetch(parts)
+
+    def _fetch(self, reads: Mapping[str, Callable[[], bytes]]) -> None:
+        for digest, read in reads.items():
+            with suppress(EngineError):  # the comparison asks again, and reports it
+                self._fetched[digest] = read()
 
     def kept_digest(self, image: str, digest: str, held: HeldBlobs) -> str:
         """Return the running image that is the same as the build with `digest`; "" for none."""
@@ -105,7 +143,7 @@ class Rebuilds:
         if running == digest:
             return _Verdict()  # it is pushed as usual, in case the managers have lost it
         try:
-            former = self._client.pushed_image(running)
+            former = self._formers.get(running) or self._client.pushed_image(running)
             if not former["IsPushed"]:  # the build replaces a registry's image
                 return _Verdict()
             found = differences(running, digest, partial(self._open_blob, held, running))
@@ -125,6 +163,9 @@ class Rebuilds:
     @contextmanager
     def _open_blob(self, held: HeldBlobs, running: str, digest: str) -> Iterator[IO[bytes]]:
         """Open a blob that is held, or else fetch it from the manager."""
+        if digest in self._fetched:
+            yield BytesIO(self._fetched[digest])
+            return
         if (own := held.open(digest)) is not None:
             with own:
                 yield own
@@ -135,13 +176,29 @@ class Rebuilds:
             yield file
 
 
+def rebuild_reads(client: EngineClient, stack: str) -> list[Callable[[], object]]:
+    """Return the requests of a new `Rebuilds`, for a command that reads them ahead with others."""
+    return [partial(client.stack_services, stack), client.volumes]
+
+
+def _small_parts(manifest: bytes) -> list[str]:
+    """Return the small blobs that a manifest names; none for an index or a malformed one."""
+    try:
+        content = json.loads(manifest)
+        parts = (content["config"], *content["layers"])
+        return [str(part["digest"]) for part in parts if part["size"] <= _MAX_EARLY_BLOB_BYTES]
+    except ValueError, KeyError, TypeError:
+        return []
+
+
 def _images_with_data(client: EngineClient, stack: str) -> dict[str, dict[str, list[str]]]:
     """Return the services with data, by the full name of an image and then by its digest.
 
     Jobs are left out, as they have no container to keep.
     """
-    specs = [service["Spec"] for service in client.stack_services(stack)]
-    names = _with_data(client, specs) if specs else set()
+    with client.reading_ahead(*rebuild_reads(client, stack)):
+        specs = [service["Spec"] for service in client.stack_services(stack)]
+        names = _with_data(client, specs) if specs else set()
     found: dict[str, dict[str, list[str]]] = defaultdict(dict)
     for spec in sorted(specs, key=lambda spec: spec["Name"]):
         if spec["Name"] not in names or _JOB_MODES.intersection(spec.get("Mode") or ()):

@@ -21,8 +21,8 @@ from stack.engine.payloads import Json
 from stack.engine_api.attestations import attested_digest
 from stack.engine_api.wording import format_size
 from stack.errors import StackError
+from stack.features.registry.blob_sender import CHUNK_BYTES, BlobSender, name_image
 from stack.features.registry.download import INSECURE, RegistryRefusal, Repository
-from stack.features.registry.push import CHUNK_BYTES, BlobSender, name_image
 from stack.features.registry.relay import digest_of
 
 

@@ -1,9 +1,18 @@
 """Records what a push sends to the cluster."""
 
 import hashlib
+from pathlib import Path
 from typing import BinaryIO
 
+import pytest
+
 from stack.errors import StackError
+
+
+@pytest.fixture(autouse=True)
+def own_cache(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let a test begin without a memory of layers."""
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
 
 
 def digest_of(content: bytes) -> str:

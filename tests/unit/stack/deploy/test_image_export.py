@@ -4,6 +4,7 @@ import gzip
 import io
 import json
 import tarfile
+from contextlib import closing
 
 import pytest
 
@@ -11,8 +12,11 @@ from cluster.features.registry.manifest import read_manifest
 from stack.engine.endpoint import Endpoint
 from stack.engine.local_engine import LocalEngine
 from stack.errors import StackError
-from stack.features.registry.export import send_exported
-from tests.unit.stack.deploy.sent_images import Sent, digest_of
+from stack.features.registry import export
+from stack.features.registry.known_layers import KnownLayers
+from tests.unit.stack.deploy.sent_images import Sent, digest_of, own_cache
+
+__all__ = ["own_cache"]
 
 BASE = b"base " * 1000
 CODE = b"code " * 1000
@@ -21,6 +25,7 @@ CODE = b"code " * 1000
 class Exporting(LocalEngine):
     def __init__(self, files, links=()):
         super().__init__(Endpoint("unix", "/engine.sock"))
+        self.exports = 0
         self.archive = io.BytesIO()
         with tarfile.open(fileobj=self.archive, mode="w") as tar:
             for name, content in files.items():
@@ -34,7 +39,15 @@ class Exporting(LocalEngine):
                 tar.addfile(link)
 
     def export(self, _image):
-        yield self.archive.getvalue()
+        self.exports += 1
+        content = self.archive.getvalue()
+        for offset in range(0, len(content), 700):
+            yield content[offset : offset + 700]
+
+
+def send_exported(engine, image, target):
+    with closing(KnownLayers()) as known:
+        return export.send_exported(engine, image, target, known)
 
 
 class Counting(Sent):
@@ -69,6 +82,56 @@ def test_layers_are_compressed_and_only_missing_ones_are_sent():
     target.sent.clear()
     second = send_exported(classic(BASE, b"edited"), "web", target)
     assert target.sent == [json.loads(second)["layers"][1]["digest"], digest_of(second)]
+
+
+def named_by_content(pattern, *layers):
+    """An archive as real engines write it; a repeated layer is a link."""
+    names = [pattern.format(digest_of(layer).removeprefix("sha256:")) for layer in layers]
+    config = {"rootfs": {"diff_ids": [digest_of(layer) for layer in (*layers, layers[0])]}}
+    listed = [{"Config": "config.json", "Layers": [*names, "again"]}]
+    files = dict(zip(names, layers, strict=True))
+    files |= {
+        "config.json": json.dumps(config).encode(),
+        "manifest.json": json.dumps(listed).encode(),
+    }
+    return Exporting(files, [("again", names[0])])
+
+
+@pytest.mark.parametrize(
+    ("pattern", "packed"),
+    [("{}/layer.tar", bytes), ("blobs/sha256/{}", bytes), ("blobs/sha256/{}", gzip.compress)],
+    ids=["Docker 20.10", "the classic store of Docker 25", "containerd's store"],
+)
+def test_only_layers_that_the_target_lacks_are_stored_and_read(pattern, packed, monkeypatch):
+    base = packed(BASE)
+    code = packed(CODE)
+    target = Counting()
+    send_exported(named_by_content(pattern, base, packed(b"old")), "web", target)
+    stored = []
+    send_layer = export._send_layer
+
+    def noting(layer, to):
+        stored.append(layer.read())
+        layer.seek(0)
+        return send_layer(layer, to)
+
+    monkeypatch.setattr(export, "_send_layer", noting)
+    manifest = send_exported(named_by_content(pattern, base, code), "web", target)
+    assert stored == [code]
+    assert [gzip.decompress(one) for one in layers_of(manifest, target)] == [BASE, CODE, BASE]
+
+    other = Counting()  # the memory does not say what a cluster has
+    assert send_exported(named_by_content(pattern, base, code), "web", other) == manifest
+    assert layers_of(manifest, other) == layers_of(manifest, target)
+
+
+def test_a_layer_is_not_taken_for_another_that_had_its_name():
+    target = Counting()
+    send_exported(named_by_content("layer.tar", BASE), "web", target)
+    engine = named_by_content("layer.tar", CODE)
+    manifest = send_exported(engine, "web", target)
+    assert [gzip.decompress(one) for one in layers_of(manifest, target)] == [CODE, CODE]
+    assert engine.exports == 2
 
 
 def test_a_layer_that_occurs_twice_may_be_a_link():

@@ -17,9 +17,12 @@ from stack.engine.client import EngineClient
 from stack.engine.endpoint import Endpoint, find_address
 from stack.engine.local_engine import LocalEngine
 from stack.errors import EngineError, EngineUnreachable, StackError
-from stack.features.registry.push import CHUNK_BYTES, BlobSender, push_images
+from stack.features.registry.blob_sender import CHUNK_BYTES, BlobSender
+from stack.features.registry.push import push_images
 from stack.features.registry.relay import PushRegistry
-from tests.unit.stack.deploy.sent_images import Sent, digest_of
+from tests.unit.stack.deploy.sent_images import Sent, digest_of, own_cache
+
+__all__ = ["own_cache"]
 
 
 @pytest.fixture

@@ -40,8 +40,8 @@ from stack.engine_api.project_files import (
 )
 from stack.errors import StackError
 from stack.features.registry import packs
+from stack.features.registry.blob_sender import BlobSender
 from stack.features.registry.packs import blobs_of, send_packs
-from stack.features.registry.push import BlobSender
 from stack.project_files import packing
 from stack.project_files.content import LARGE, Packed
 from stack.project_files.disk import ProjectDisk
