@@ -33,6 +33,9 @@ _USER: Final = "stack"
 _PASSWORD_BYTES: Final = 32
 _UPLOAD_ID_BYTES: Final = 16
 _MAX_MANIFEST_BYTES: Final = 4 * 1024 * 1024
+_END_POLL_S: Final = 0.01
+"""A push waits so long for the server's end; the library's default is half a second."""
+
 _ROUTE: Final = re.compile(r"/v2/(.+)/(blobs/uploads|blobs|manifests)/([\w.:-]*)")
 
 
@@ -79,7 +82,7 @@ class PushRegistry(HttpServer):
         return base64.urlsafe_b64encode(json.dumps(login).encode()).decode()
 
     def __enter__(self) -> Self:
-        threading.Thread(target=self.serve_forever, daemon=True).start()
+        threading.Thread(target=self.serve_forever, args=(_END_POLL_S,), daemon=True).start()
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -19,12 +19,14 @@ from stack.features.registry.push import push_images
 from tests.support.round_trips import RoundTrips
 from tests.unit.cluster.features.registry.image_pipeline import Pipeline, pipeline
 from tests.unit.cluster.features.registry.images import digest_of, image
+from tests.unit.stack.cli.image_cluster import Cluster, cluster
 from tests.unit.stack.deploy.sent_images import own_cache
 from tests.unit.stack.deploy.test_image_push import Engine
 
-__all__ = ["own_cache", "pipeline"]
+__all__ = ["cluster", "own_cache", "pipeline"]
 
 BASE = [f"layer {number}".encode() for number in range(12)]
+LAPTOP = {"Name": "laptop", "SystemTime": "2026-01-31T12:00:00Z"}
 
 
 class Pushing(LocalEngine):
@@ -51,7 +53,8 @@ class Pushing(LocalEngine):
         for part, content in blobs.items():
             if call("HEAD", f"/v2/{name}/blobs/{part}")[0] == 404:
                 self.uploaded.append(content)
-                assert call("PUT", f"/v2/{name}/blobs/uploads/1?digest={part}", content)[0] == 201
+                place = call("POST", f"/v2/{name}/blobs/uploads/")[1]["Location"]
+                assert call("PUT", f"{place}?digest={part}", content)[0] == 201
         assert call("PUT", f"/v2/{name}/manifests/{tag}", manifest)[0] == 201
         yield {}
 
@@ -127,3 +130,34 @@ async def test_a_large_layer_takes_the_open_connection_and_is_not_sent_twice(
     memory.write_bytes(before)  # as if another machine had pushed it
     _, said = await push(pipeline, images)
     assert "MB sent" not in said[0]
+
+
+PROJECT = """
+services:
+  a: {build: .}
+  b: {build: .}
+  c: {build: ., volumes: ["data:/data"]}
+volumes: {data: {}}
+"""
+
+
+async def test_building_adds_few_round_trips_to_a_release(
+    cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    engine = Pushing(release(b"1"))
+    monkeypatch.setenv("STACK_BUILD_HOST", cluster.engine.url(tmp_path))
+    monkeypatch.setattr("stack.cli.builds.build.LocalEngine", lambda _: engine)
+    monkeypatch.setattr("stack.cli.builds.build.build_images", lambda *_: None)
+    monkeypatch.setattr("stack.features.registry.node_builds._info", lambda _: LAPTOP)
+    builder = SimpleNamespace(own_platform="linux/amd64", runnable=(), has_buildx=False)
+    monkeypatch.setattr(
+        "stack.deploy.building.build_platforms._inspect_builder", lambda *_: builder
+    )
+    Path("compose.yml").write_text(PROJECT)
+    await cluster.stack("deploy", "--build", "--detach", "shop")
+    engine.images = release(b"2")
+    trips = RoundTrips(monkeypatch)
+    await cluster.stack("deploy", "--build", "--detach", "shop")
+    taken = trips.taken()
+    pushed = next(index for index, trip in enumerate(taken) if "/images/push" in trip[-1])
+    assert len(taken[: pushed + 1]) == 5  # one of them is for the comparison of c
