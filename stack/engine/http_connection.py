@@ -98,22 +98,24 @@ def exchange_all(opened: Stream, messages: Iterable[Message]) -> Iterator[tuple[
 def _batches(messages: Iterable[Message]) -> Iterator[tuple[list[h11.Connection], bytes]]:
     """Encode requests, and group them so that sending a group cannot wait for its responses.
 
-    The response to an upload of bytes is a short receipt, so any request may follow uploads.
+    The response to an upload of bytes is a short receipt, so any request may follow uploads, and
+    the uploads at the beginning of a group take none of its room.
     """
     protocols: list[h11.Connection] = []
     batch = b""
-    has_only_uploads = True
+    counted_bytes = 0  # from the first request on that is no upload
     for message in messages:
         protocol = h11.Connection(h11.CLIENT, MAX_HEAD_BYTES)
         data = _encoded(protocol, message)
-        if not has_only_uploads and len(batch) + len(data) > _MAX_UNANSWERED_BYTES:
+        if counted_bytes and counted_bytes + len(data) > _MAX_UNANSWERED_BYTES:
             yield protocols, batch
             protocols = []
             batch = b""
-            has_only_uploads = True
+            counted_bytes = 0
         protocols.append(protocol)
         batch += data
-        has_only_uploads &= message.headers.get("Content-Type") == "application/octet-stream"
+        if counted_bytes or message.headers.get("Content-Type") != "application/octet-stream":
+            counted_bytes += len(data)
     yield protocols, batch
 
 

@@ -78,8 +78,8 @@ def test_large_uploads_do_not_wait_for_each_other():
     upload = Message("POST", "/", {"Content-Type": "application/octet-stream"}, bytes(1 << 20))
     read = Message("GET", "/", {}, None)
     messages = [one._replace(headers={**one.headers, "Host": "h"}) for one in (upload, read)]
-    batches = http_connection._batches([messages[0], *messages, *messages])
-    assert [len(protocols) for protocols, _ in batches] == [3, 2]
+    batches = http_connection._batches([messages[0], *messages, messages[1], *messages])
+    assert [len(protocols) for protocols, _ in batches] == [4, 2]
 
 
 def test_a_server_of_an_older_version_gets_the_reads_again_together(client, server, trips):
