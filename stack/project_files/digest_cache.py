@@ -49,12 +49,17 @@ def kept_digests(project: str, stack: str, mounted: Iterable[str]) -> Iterator[D
 
     A cache within the `mounted` paths is not used, as it would be sent to containers.
     """
-    directory = os.path.realpath(f"{users_cache()}/digests")
+    directory = shelves_directory()
     places = (os.path.realpath(path) for path in mounted if "\0" not in path)
     is_mounted = any(overlap(directory, place) for place in places)
     cache = DigestCache("" if is_mounted else directory, project, stack)
     yield cache
     cache.save()
+
+
+def shelves_directory() -> str:
+    """Return the directory of the user's shelves, which need not exist."""
+    return os.path.realpath(f"{users_cache()}/digests")
 
 
 class DigestCache:

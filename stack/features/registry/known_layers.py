@@ -4,40 +4,37 @@ An engine names a layer by the digest of its plain content, its *diff ID*, and t
 digest of a compressed form. With this memory `stack.features.registry.push` asks the cluster about
 all blobs of an image before the engine hands it over, and `export` compresses a layer only once.
 
-The memory never says that a cluster has a blob. If its file is lost, a push only takes longer.
+The memory never says that a cluster has a blob. Without it, a push only takes longer.
 """
 
-import tempfile
 from collections.abc import Iterable
 from contextlib import suppress
-from pathlib import Path
-from typing import Annotated, Final
+from typing import Final
 
 import msgspec
 
-from stack.user_files import users_cache
+from stack.project_files.digest_cache import Shelf, shelves_directory
 
-_FILE: Final = "layers.json"
+_SHELF: Final = "layers"
+_KEY: Final = b"all"  # a shelf would drop the entries that one command does not use
 _MAX_ENTRIES: Final = 2000
 """These are the layers of a hundred images, and are read within milliseconds."""
 
 _MAX_BLOBS_OF_ID: Final = 8
 """An ID has a blob for each platform, and for each kind of engine that has compressed it."""
 
-_Digest = Annotated[str, msgspec.Meta(pattern=r"\Asha256:[0-9a-f]{64}\Z")]
-
 
 class CompressedLayer(msgspec.Struct, frozen=True):
     """The digests of a layer before and after `export` has compressed it."""
 
-    diff_id: _Digest
-    digest: _Digest
+    diff_id: str
+    digest: str
 
 
 class _Content(msgspec.Struct):
     """In both tables, the entry that was used last comes last."""
 
-    blobs: dict[str, list[_Digest]] = {}  # by the ID of a layer or of an image
+    blobs: dict[str, list[str]] = {}  # by the ID of a layer or of an image
     compressed: dict[str, CompressedLayer] = {}  # by the layer's name in an engine's archive
 
 
@@ -45,10 +42,10 @@ class KnownLayers:
     """The memory; `close` stores it. Of two commands at one time, the later one's is kept."""
 
     def __init__(self) -> None:
-        self._path = Path(users_cache(), _FILE)
+        self._shelf = Shelf(shelves_directory(), _SHELF)
         try:
-            self._content = msgspec.json.decode(self._path.read_bytes(), type=_Content)
-        except OSError, msgspec.DecodeError:
+            self._content = msgspec.msgpack.decode(self._shelf.get(_KEY) or b"", type=_Content)
+        except msgspec.DecodeError:
             self._content = _Content()
 
     def likely_blobs(self, ids: Iterable[str]) -> list[str]:
@@ -70,12 +67,9 @@ class KnownLayers:
 
     def close(self) -> None:
         """Store the memory, unless the cache is full or read-only."""
+        self._shelf.put(_KEY, msgspec.msgpack.encode(self._content))
         with suppress(OSError):
-            self._path.parent.mkdir(parents=True, exist_ok=True)
-            with tempfile.TemporaryDirectory(dir=self._path.parent) as scratch:
-                whole = Path(scratch, _FILE)
-                whole.write_bytes(msgspec.json.encode(self._content))
-                whole.replace(self._path)
+            self._shelf.save()
 
 
 def _put[T](table: dict[str, T], key: str, value: T) -> None:

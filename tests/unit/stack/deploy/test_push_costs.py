@@ -1,7 +1,6 @@
 """What a push to a manager costs: round trips, connections, and layers taken from the engine."""
 
 import asyncio
-import json
 import random
 from collections.abc import Iterator
 from pathlib import Path
@@ -96,12 +95,12 @@ async def test_a_remembered_layer_that_the_cluster_has_lost_is_sent_again(
     assert uploaded == [BASE[3]]
 
 
-@pytest.mark.parametrize("memory", [b"", b"[", json.dumps({"blobs": {"a": ["../x"]}}).encode()])
 async def test_without_its_memory_a_machine_asks_about_each_layer(
-    pipeline: Pipeline, tmp_path: Path, memory: bytes
+    pipeline: Pipeline, tmp_path: Path
 ) -> None:
     await push(pipeline, release(b"1"))
-    (tmp_path / "cache/stackyard/layers.json").write_bytes(memory)
+    [memory] = (tmp_path / "cache/stackyard/digests").iterdir()
+    memory.write_bytes(b"damaged")
     uploaded, _ = await push(pipeline, release(b"2"))
     assert uploaded == [b"a2", b"b2", b"c2"]
 
@@ -118,7 +117,7 @@ async def test_a_large_layer_takes_the_open_connection_and_is_not_sent_twice(
     pipeline: Pipeline, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, size: int
 ) -> None:
     await push(pipeline, release(b"1"))
-    memory = tmp_path / "cache/stackyard/layers.json"
+    [memory] = (tmp_path / "cache/stackyard/digests").iterdir()
     before = memory.read_bytes()
     opened = []
     open_socket = connection.open_socket

@@ -7,7 +7,9 @@ import pytest
 from msgspec.structs import replace
 
 from stack.compose.builds import Build
+from stack.deploy.building import build_inputs
 from stack.deploy.building.build_inputs import inputs_digest
+from stack.project_files import digest_cache
 
 FILES = ("db/init.sql", "db/notes.log", "web/app.py", ".git/index")
 
@@ -65,3 +67,18 @@ def test_the_inputs_of_a_remote_context_are_unknown() -> None:
         service="db", image="db", context="https://git.test/db.git", dockerfile_inline="FROM a"
     )
     assert inputs_digest(remote, {}) == ""
+
+
+def test_only_changed_files_are_read_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+    monkeypatch.setattr(digest_cache, "_SETTLED_NS", 0)
+    monkeypatch.setattr(digest_cache, "_COARSE_SETTLED_NS", 0)
+    build = build_of(tmp_path / "project", "COPY . /")
+    before = inputs_digest(build, {})
+    read: list[str] = []
+    hashed = build_inputs._hashed
+    monkeypatch.setattr(build_inputs, "_hashed", lambda path: read.append(path) or hashed(path))
+    assert inputs_digest(build, {}) == before
+    (tmp_path / "project/web/app.py").write_text("edited")
+    assert inputs_digest(build, {}) != before
+    assert read == [str(tmp_path / "project/web/app.py")]
