@@ -34,12 +34,13 @@ class StoppedServices:
     def wait_for_users(self, volumes: Collection[str], *, has_other_data: bool = False) -> None:
         """Wait for the services that use these volumes or paths, and for their stacks."""
         users: set[str] = set()
-        with suppress(StackError):
-            listed = self._client.volumes()
-            for volume in (*listed["Volumes"], *listed.get("Paths", ())):
-                if volume["Name"] in volumes:
-                    users.update(volume["Services"])
-        services = self._services()
+        with self._client.reading_ahead(self._client.volumes, self._services):
+            with suppress(StackError):
+                listed = self._client.volumes()
+                for volume in (*listed["Volumes"], *listed.get("Paths", ())):
+                    if volume["Name"] in volumes:
+                        users.update(volume["Services"])
+            services = self._services()
         own = [one for one in services if one["Spec"]["Name"] in users]
         stacks = set(map(_stack_of, own))
         # A move also takes the other volumes of these services along, and stops their users.

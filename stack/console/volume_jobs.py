@@ -5,9 +5,9 @@ from contextlib import AbstractContextManager
 
 from stack.console.terminal import say
 from stack.deploy.data.job_interrupts import Outcome, cancelled_by_interrupt
-from stack.deploy.poller import INTERVAL_S, Poller
+from stack.deploy.data.job_steps import job_steps
+from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
-from stack.errors import StackError
 
 
 def data_job(
@@ -31,22 +31,6 @@ def follow_job(client: EngineClient, name: str, job_id: str, path: str = "") -> 
 
 
 def print_steps(client: EngineClient, name: str, job_id: str, path: str = "") -> None:
-    """Print the steps of a job until it is done.
-
-    `path` is the API's route for jobs that a node runs itself, without the leader.
-
-    Raises:
-        StackError: it failed.
-    """
-    poller = Poller()
-    shown = 0
-    while True:
-        job = client.request("GET", f"{path}/{job_id}") if path else client.volume_job(job_id)
-        for step in job["Steps"][shown:]:
-            say(f"{name}: {step}")
-        shown = len(job["Steps"])
-        if job["Error"]:
-            raise StackError(job["Error"])
-        if job["IsDone"]:
-            return
-        poller.sleep(INTERVAL_S)
+    """Print the steps of a job until it is done; see `job_steps`."""
+    for step in job_steps(client, job_id, Poller(), path):
+        say(f"{name}: {step}")

@@ -628,13 +628,16 @@ class EngineClient(Connection):
         path = f"/stackyard/volume-jobs/{quote(job_id, safe='')}/data"
         self.request("POST", path, {"offset": offset, "end": "1" if is_end else None}, data)
 
-    def volume_job(self, job_id: str) -> Json:
+    def volume_job(self, job_id: str, seen: int | None = None) -> Json:
         """Return the steps of a job so far, its error, and whether it is done.
+
+        If it has only `seen` steps, the leader may wait some seconds for the next.
 
         Raises:
             NotFound: the leader has changed since, which ended the job.
         """
-        return self.request("GET", f"/stackyard/volume-jobs/{quote(job_id, safe='')}")
+        path = f"/stackyard/volume-jobs/{quote(job_id, safe='')}"
+        return self.request("GET", path, {"seen": seen})
 
     def volume_archives(self, names: Sequence[str], query: Mapping[str, object]) -> Iterator[bytes]:
         """Iterate over archives of volumes, one after the other, on a connection of their own."""

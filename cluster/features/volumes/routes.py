@@ -319,9 +319,13 @@ async def take_data(api: RequestContext, request: ApiRequest) -> web.StreamRespo
 
 @ROUTES.add("GET", "/stackyard/volume-jobs/{id}", tokens="stack", dashboard="look", is_plain=True)
 async def show_job(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Show how far a job on a volume is."""
-    job = api.node.leading_part(VolumeControl).job(request.parameter("id"), _deploy_token(api))
-    return json_response(_job_json(job))
+    """Show how far a job on a volume is; with ``seen``, wait a while for a step after so many."""
+    control = api.node.leading_part(VolumeControl)
+    job_id = request.parameter("id")
+    if "seen" in request.query:
+        seen = read_number("seen", request.query["seen"], "a number of steps")
+        await control.until_news(job_id, seen, _deploy_token(api))
+    return json_response(_job_json(control.job(job_id, _deploy_token(api))))
 
 
 @ROUTES.add("POST", "/stackyard/volume-jobs/{id}/cancel", audit=NOT_AUDITED, tokens="stack")

@@ -16,10 +16,11 @@ from urllib.parse import quote
 
 import msgspec
 
+from stack.deploy.data.job_steps import job_steps
 from stack.deploy.events import AnyEvent, BackupEvent, WarningEvent
 from stack.deploy.images.image_digests import image_of
 from stack.deploy.planning.plan import ObservedStack, Step, task_settings
-from stack.deploy.poller import INTERVAL_S, Poller
+from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, mounts_of
 from stack.engine_api.backup_policy import (
@@ -155,17 +156,8 @@ def follow_backup_job(
     Raises:
         StackError: it failed.
     """
-    shown = 0
-    while True:
-        job = client.volume_job(job_id)
-        for step in job["Steps"][shown:]:
-            notify(BackupEvent(message=step))
-        shown = len(job["Steps"])
-        if job["Error"]:
-            raise StackError(job["Error"])
-        if job["IsDone"]:
-            return
-        poller.sleep(INTERVAL_S)
+    for step in job_steps(client, job_id, poller):
+        notify(BackupEvent(message=step))
 
 
 @contextlib.contextmanager

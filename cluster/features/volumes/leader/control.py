@@ -42,7 +42,7 @@ from cluster.rpc.bounded_stream import BoundedStream
 from cluster.runtime.clock import Clock
 from cluster.runtime.computation import compute
 from cluster.runtime.log import log
-from cluster.runtime.task_group import TaskGroup, results_of
+from cluster.runtime.task_group import TaskGroup, results_of, wait_at_most
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction
 from stack.engine_api.file_comparison import COMPARE_TIMEOUT_S, Comparison
@@ -56,6 +56,9 @@ MAX_CHUNKS: Final = 8
 
 _MOST_SHOWN_REFUSALS: Final = 5
 """An error gives the reasons of so many nodes, so that it stays readable in a large cluster."""
+
+NEWS_WAIT_S: Final = 5.0
+"""How long a request waits for a job's next step; well below any time limit on its way."""
 
 Listing = Callable[
     [ClusterState, Timestamp, Callable[[dict[str, Any]], bool] | None], dict[str, Any]
@@ -173,10 +176,10 @@ class VolumeControl:
         try:
             await self.transfers.save(names, options, write, job.report)
         except ClusterError as error:
-            job.state = replace(job.state, error=str(error))
+            job.change(error=str(error))
             raise
         finally:
-            job.state = replace(job.state, is_done=True)
+            job.change(is_done=True)
 
     def move(self, name: str, target: Node | None, *, is_mirrored: bool = True) -> str:
         """Begin to move a volume and its companions, and return the ID of the job.
@@ -297,6 +300,12 @@ class VolumeControl:
         """
         return self._find(job_id, token).state
 
+    async def until_news(self, job_id: str, seen: int, token: DeployToken | None = None) -> None:
+        """Wait a while for a job to end, or to have more than `seen` steps; raises as `job`."""
+        job = self._find(job_id, token)
+        if len(job.state.steps) <= seen and not job.state.is_done:
+            await wait_at_most(NEWS_WAIT_S, job.has_changed.wait())
+
     def cancel(self, job_id: str, token: DeployToken | None = None) -> Cancellation:
         """Keep a job from replacing or moving data, unless it is decided; raises as `job`."""
         job = self._find(job_id, token)
@@ -376,10 +385,17 @@ class _Job:
     task: asyncio.Task[None] | None = None
     state: VolumeJob = field(default_factory=VolumeJob)
     cancellation: Cancellation = field(default_factory=Cancellation)
+    has_changed: asyncio.Event = field(default_factory=asyncio.Event)  # a new one for each state
 
     def report(self, text: str) -> None:
         """Tell the client what happens."""
-        self.state = VolumeJob(steps=(*self.state.steps, text))
+        self.change(steps=(*self.state.steps, text))
+
+    def change(self, **members: object) -> None:
+        """Change the state, and wake the requests that wait for that."""
+        self.state = replace(self.state, **members)
+        self.has_changed.set()
+        self.has_changed = asyncio.Event()
 
 
 async def _carry_out(job: _Job, work: Work) -> None:
@@ -388,9 +404,10 @@ async def _carry_out(job: _Job, work: Work) -> None:
         await work(job.report)
     except ClusterError as error:
         log.warning("a job on a volume failed", error=str(error))
-        job.state = VolumeJob(steps=job.state.steps, error=str(error), is_done=True)
+        job.change(error=str(error), is_done=True)
     else:
-        job.state = VolumeJob(steps=job.state.steps, is_done=True)
+        job.change(is_done=True)
     finally:
+        job.has_changed.set()  # also if this manager has stopped leading
         if job.data is not None:
             job.data.end(Unavailable("the transfer has ended"))

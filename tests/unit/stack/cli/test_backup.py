@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from tests.support.round_trips import RoundTrips
 from tests.unit.stack.cli.command_line import Cli
 
 AT = "2020-01-01T00:00:00Z"
@@ -140,6 +141,23 @@ def test_a_time_to_keep_has_a_unit_or_is_zero(
 def test_a_restore_with_options_of_the_other_kind_changes_nothing(cli, requests, words) -> None:
     cli("backup", "restore", "--yes", *words.split(), code=2)
     assert requests == []
+
+
+def test_a_restore_asks_only_for_new_steps_and_reads_the_rest_together(cli, requests, monkeypatch):
+    trips = RoundTrips(monkeypatch)
+    answer = cli.engine.answer
+
+    def step_by_step(method: str, path: str, query: dict[str, str], body: Any) -> Any:
+        if "volume-jobs" not in path:
+            return answer(method, path, query, body)
+        steps = ["copying", "replacing"][: int(query["seen"]) + 1]
+        return {"Steps": steps, "Error": "", "IsDone": len(steps) == 2}
+
+    cli.engine.answer = step_by_step
+    assert cli("backup", "restore", "data", "-y").endswith("data: copying\ndata: replacing\n")
+    *_, first, second, last = trips.taken()
+    assert [line.partition("?")[2] for line in (*first, *second)] == ["seen=0", "seen=1"]
+    assert len(last) == 2
 
 
 def test_older_backups_are_listed_restored_and_removed_by_their_id(cli, requests, monkeypatch):

@@ -240,6 +240,27 @@ async def test_the_quota_of_a_token_counts_the_bytes_that_arrive_and_not_those_a
     assert await begin(lab, size=60_000, token=token_named("other"), is_trial=True)
 
 
+async def test_a_request_waits_for_the_next_step_or_the_end_of_a_job(lab: Lab, monkeypatch) -> None:
+    monkeypatch.setattr("cluster.features.volumes.leader.control.NEWS_WAIT_S", None)
+    steps: asyncio.Queue[str] = asyncio.Queue()
+
+    async def work(report) -> None:
+        while step := await steps.get():
+            report(step)
+
+    job_id = lab.control.start(("data",), work)
+    async with asyncio.timeout(60):
+        for seen, step in enumerate(("copying", "")):
+            asyncio.get_running_loop().call_later(0.01, steps.put_nowait, step)
+            await lab.control.until_news(job_id, seen)
+            job = lab.control.job(job_id)
+            assert (job.steps, job.is_done) == (("copying",), not step)
+            await lab.control.until_news(job_id, 0)
+        await lab.control.until_news(job_id, 1)
+    with pytest.raises(NotFound):
+        await lab.control.until_news(job_id, 0, token_named("other"))
+
+
 async def test_the_jobs_and_chunks_of_a_token_in_the_leaders_memory_are_limited(lab: Lab) -> None:
     token = token_named("ci")
     for number in range(fill_quotas.MOST_JOBS):

@@ -103,7 +103,7 @@ def test_a_backup_that_ends_with_its_leader_is_begun_again() -> None:
     done = {"Steps": [], "Error": "", "IsDone": True}
     client.volume_job.side_effect = [NotFound(404, "the leader has changed since"), done]
     assert back_up(client, StackSpec("shop", (), (), ()), AtRisk(["rows"], []), "", Mock(), Mock())
-    client.volume_job.assert_called_with("next")
+    client.volume_job.assert_called_with("next", 0)
 
 
 def test_ever_new_leaders_fail_a_deployment_only_if_a_file_asks_for_the_backup() -> None:
