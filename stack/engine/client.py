@@ -32,6 +32,10 @@ Filters = Mapping[str, str | Sequence[str]]
 _BLOB_TIMEOUT_S = 60.0
 """A manager that sends nothing of a blob for so long has stalled."""
 
+_REPORTS_TIMEOUT_S = 5.0
+"""A stream of reports that is silent for so long may come from a leader that hangs. Another request
+reaches its successor, before the command's lease has expired."""
+
 CANNOT_JUDGE: Final = (
     "this command needs a manager of release 0.8.0 or later, which judges whether services run:"
     " run `stack cluster upgrade`, or use the client of the server's release"
@@ -672,7 +676,7 @@ class EngineClient(Connection):
         """
         rest = b""
         with ExitStack() as opened:
-            ask = partial(self.responding, "GET", path, query, timeout_s=self.timeout_s)
+            ask = partial(self.responding, "GET", path, query, timeout_s=_REPORTS_TIMEOUT_S)
             response = self.repeated(lambda: opened.enter_context(ask()))
             for chunk in response.chunks():
                 *lines, rest = (rest + chunk).split(b"\n")

@@ -108,6 +108,7 @@ async def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncItera
     monkeypatch.setattr(converge_module, "STREAM_S", 30)
     monkeypatch.setattr("stack.deploy.waiting.rollout.STREAM_S", 30)
     monkeypatch.setattr(report_stream, "_SILENCE_S", 30)  # so that only a change causes a report
+    monkeypatch.setattr("stack.engine.client._REPORTS_TIMEOUT_S", 60)
     (tmp_path / "engine.sock").symlink_to("no-engine.sock")
     with empty_engine(tmp_path):
         async with cluster_client(Cluster, node, clock, tmp_path) as client:
@@ -218,6 +219,17 @@ async def test_a_manager_that_is_cut_off_gives_no_verdict(
         assert not waiting.done()
     await waiting
     assert cluster.running[-1] == 2
+
+
+async def test_a_silent_stream_is_replaced(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("stack.engine.client._REPORTS_TIMEOUT_S", 0.1)
+    waiting = cluster.converge()
+    await until(lambda: len(cluster.requests) > 1 and cluster.connections > 1)
+    cluster.run_task(1)
+    cluster.run_task(2)
+    await waiting
 
 
 async def test_a_stream_ends_with_its_token(
