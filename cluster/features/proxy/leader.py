@@ -7,6 +7,7 @@ serving with the files that they have.
 
 import asyncio
 import itertools
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -18,7 +19,9 @@ from cluster.features.proxy.deliveries import Deliveries
 from cluster.features.proxy.dns_zones import certificate_name
 from cluster.features.proxy.issuer import Issuer
 from cluster.features.proxy.node import WriteFiles
+from cluster.features.proxy.pace import Pace
 from cluster.model.tasks.task import Task
+from cluster.runtime.computation import compute
 from cluster.runtime.log import log
 from cluster.runtime.task_group import TaskGroup, wait_at_most
 
@@ -43,6 +46,7 @@ class ProxyKeeper:
         self._state_changed = asyncio.Event()  # replaced at each change of the state
         self._wake_ups: dict[str, asyncio.Event] = {}  # by domain
         self._lasting_outages: set[str] = set()  # the paths of their files
+        self._pace = Pace(0)  # the checks of all domains are due together
         self.deliveries = Deliveries()
 
     async def run(self) -> None:
@@ -103,6 +107,7 @@ class ProxyKeeper:
         self._wake_ups[name] = wake_up
         try:
             while True:
+                await self._pace.wait()
                 wake_up.clear()
                 with log.warning_on(ClusterError, event="cannot store a certificate", domain=name):
                     await self._issuer.renew(name)
@@ -133,10 +138,11 @@ class ProxyKeeper:
         while True:
             state = self._store.view()
             changed = self._state_changed  # taken with the state, so that no later change is missed
-            inputs = (state.services, state.secrets, self._lasting_outages)
+            outages = self._lasting_outages
+            inputs = (state.services, state.secrets, outages)
             if inputs != last_inputs:
-                files = rules.proxy_files(state, task.spec)
-                files |= dict.fromkeys(self._lasting_outages, b"")
+                files = await compute(partial(rules.proxy_files, state, task.spec))
+                files |= dict.fromkeys(outages, b"")
                 if files != sent:
                     self.deliveries.begin(task.id, self._manager.clock.now())
                     await self._send(task, files, sent or {})

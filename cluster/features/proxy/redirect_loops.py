@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from cluster.errors import ClusterError
 from cluster.features.interface import ManagerContext
 from cluster.features.proxy.deliveries import running_replicas
+from cluster.features.proxy.pace import Pace
 from cluster.model.ids import ServiceId
 from cluster.model.services.service import RedirectLoops, Service
 from cluster.runtime.log import log
@@ -31,6 +32,9 @@ from stack.engine_api.proxy import HTTPS_PORT, WILDCARD
 PAUSE_S: Final = 1.0
 """The proxy reaches a new task within this time, and two of them fit into a deployment's end."""
 
+_GAP_S: Final = 0.005
+"""A new leader asks about every service, and a TLS handshake takes a part of this time."""
+
 _MAX_PAUSE_S: Final = 60.0
 _TIMEOUT_S: Final = 10.0
 _UNSERVED: Final = range(HTTPStatus.BAD_GATEWAY, HTTPStatus.GATEWAY_TIMEOUT + 1)
@@ -41,6 +45,7 @@ class LoopWatch:
 
     def __init__(self, manager: ManagerContext) -> None:
         self._store = manager.store
+        self._pace = Pace(_GAP_S)
 
     async def run(self) -> None:
         """Keep one question going for each service and set of tasks, until cancelled."""
@@ -65,6 +70,7 @@ class LoopWatch:
         while True:
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, _MAX_PAUSE_S)
+            await self._pace.wait()
             answers = {route.address: await redirects_to_itself(route) for route in routes}
             addresses = tuple(address for address, loops in answers.items() if loops)
             found = RedirectLoops(addresses=addresses, served_by=tasks) if addresses else None

@@ -4,6 +4,7 @@ The files have the layout of Caddy's storage. Each directory is stored as one se
 maps the paths of its files to their contents in MessagePack.
 """
 
+import functools
 import hashlib
 import re
 from collections.abc import Iterator
@@ -61,6 +62,9 @@ class Ca(NamedTuple):
         return f"certificates/{self.key}/{name}"
 
 
+_NO_AUTHORITY: Final = Ca(key="", account="")
+
+
 def authority_of(state: ClusterState) -> Ca:
     """Return the certificate authority that the proxy's configuration of Caddy names.
 
@@ -68,27 +72,17 @@ def authority_of(state: ClusterState) -> Ca:
     """
     service = proxy.proxy_service(state)
     spec = service.spec if service is not None else ServiceSpec()
-    with suppress(ValueError, LookupError, TypeError):
+    with suppress(LookupError):
         config = state.configs.get(spec.task_template.container.configs[0].config_id)
-        tls = msgspec.json.decode(config.spec.data if config else b"")["apps"]["tls"]
-        issuer = tls["automation"]["policies"][0]["issuers"][0]
-        url = issuer.get("ca", "local")
-        if url == "local":
-            return Ca(key="local", account=_LOCAL_AUTHORITY)
-        host_and_path = url.removeprefix("https://").partition("?")[0].strip("/")
-        email = issuer["email"]
-        key = _directory_name(host_and_path)
-        user = _directory_name(email) or "default"
+        ca = _authority_in(config.spec.data if config else b"")
+        if not ca.url:
+            return ca
         secrets = proxy.mounted_secrets(state, spec)
-        return Ca(
-            key=key,
-            account=f"acme/{key}/users/{user}",
-            url=url,
-            email=email,
+        return ca._replace(
             roots=secrets.get(CA_ROOT, b"").decode("ascii", "ignore"),
             credentials=secrets.get(CA_ACCOUNT, b"").decode("ascii", "ignore"),
         )
-    return Ca(key="", account="")
+    return _NO_AUTHORITY
 
 
 def last_attempt(state: ClusterState, ca: Ca, name: str) -> Attempt:
@@ -173,6 +167,23 @@ def unused_certificates(state: ClusterState) -> Iterator[tuple[str, Secret]]:
         domain = match["domain"]
         if not services.count("domain", domain) and not services.count("secret", secret.id):
             yield domain, secret
+
+
+@functools.lru_cache(maxsize=1)
+def _authority_in(configuration: bytes) -> Ca:
+    """Return the authority without its secrets; parsing takes a millisecond, for every domain."""
+    with suppress(ValueError, LookupError, TypeError):
+        tls = msgspec.json.decode(configuration)["apps"]["tls"]
+        issuer = tls["automation"]["policies"][0]["issuers"][0]
+        url = issuer.get("ca", "local")
+        if url == "local":
+            return Ca(key="local", account=_LOCAL_AUTHORITY)
+        host_and_path = url.removeprefix("https://").partition("?")[0].strip("/")
+        email = issuer["email"]
+        key = _directory_name(host_and_path)
+        user = _directory_name(email) or "default"
+        return Ca(key=key, account=f"acme/{key}/users/{user}", url=url, email=email)
+    return _NO_AUTHORITY
 
 
 def _directory_name(text: str) -> str:
