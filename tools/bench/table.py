@@ -15,6 +15,7 @@ COMMANDS = (
     "proxy",
     "names --rounds 3 --seconds 1",
     "footprint --quiet 10",
+    "footprint --managers --quiet 20",
     "commands",
     "wide --only connection ls status ps diff unchanged variable file layer",
     "run --rounds 10",
@@ -41,6 +42,8 @@ def name_of(command: str) -> str:
     program, *options = command.split()
     if program in COMMANDS and options[:1] == ["--only"]:
         return f"{program}:{options[1]}"
+    if options[:1] == ["--managers"]:
+        return f"{program}:managers"
     return program
 
 
