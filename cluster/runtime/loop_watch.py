@@ -13,6 +13,7 @@ from typing import Final
 from cluster.metrics.histogram import Histogram
 from cluster.model.messages.loop_times import Durations, LoopTimes
 from cluster.runtime.log import log
+from cluster.runtime.periods import rest_of_period_s
 
 PERIOD_S: Final = 0.25
 """A stall may seem shorter by this much. A shorter period would wake an idle node more often."""
@@ -35,9 +36,10 @@ class LoopWatch:
         """Measure the running loop until cancelled."""
         loop = asyncio.get_running_loop()
         while True:
-            due_s = loop.time() + PERIOD_S
+            pause_s = rest_of_period_s(PERIOD_S)
+            due_s = loop.time() + pause_s
             began_cpu_s = time.thread_time()
-            await asyncio.sleep(PERIOD_S)
+            await asyncio.sleep(pause_s)
             delay_s = max(0.0, loop.time() - due_s)
             busy_s = min(delay_s, time.thread_time() - began_cpu_s)
             self._delays.observe(delay_s)

@@ -9,14 +9,15 @@ from collections.abc import AsyncIterable, Callable
 from contextlib import AbstractAsyncContextManager, suppress
 from typing import Final, Protocol
 
+from cluster.runtime.periods import rest_of_period_s
 from cluster.runtime.task_group import wait_at_most
 
 PAUSE_S: Final = 0.05
 """A user hardly notices this delay, and a busy store changes many times within it."""
 
 MAX_SILENCE_S: Final = 1.0
-"""No change tells a manager that it has lost its leadership, so a condition is also checked after
-this time without one."""
+"""No change tells a manager that it has lost its leadership, so a condition is also checked at
+least this often."""
 
 
 class WatchedStore[State](Protocol):
@@ -48,12 +49,14 @@ async def wait_for_state[State](
         limit_s: None is for a wait that its caller cancels.
         pause_s: the least time between two checks, which bounds the cost of a condition.
     """
+    loop = asyncio.get_running_loop()
     with suppress(TimeoutError):
         async with asyncio.timeout(limit_s):
             while True:
                 async with store.subscribe() as feed:
                     if holds(store.view()):
                         return True
-                    await asyncio.sleep(pause_s)
-                    await wait_at_most(MAX_SILENCE_S, anext(aiter(feed)))
+                    earliest_s = loop.time() + pause_s
+                    await wait_at_most(rest_of_period_s(MAX_SILENCE_S), anext(aiter(feed)))
+                    await asyncio.sleep(earliest_s - loop.time())
     return holds(store.view())

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import gc
+import itertools
 import resource
 import sys
 from collections.abc import Awaitable, Callable
@@ -21,6 +22,9 @@ _RARE_FULL_EVERY: Final = 100
 
 _LARGE_HEAP_BLOCKS: Final = 1_000_000
 """The leader of 2,000 nodes has allocated about 1.4 million."""
+
+_PASSES_PER_LOCK: Final = 12
+"""The C library loads libraries too, but looking for them in each pass is a tenth of idle work."""
 
 
 def raise_file_limit() -> None:
@@ -69,10 +73,13 @@ async def _return_free_memory(interval_s: float) -> None:
     """Periodically return free memory inside the heap to the system, until cancelled.
 
     The C library does that only at the heap's end, so a process would stay as large as it ever was.
-    Each pass also calls `pace_collections`, and locks the libraries that were loaded meanwhile.
+    Each pass also calls `pace_collections`, and locks the libraries that new modules have loaded.
     """
-    while True:
+    modules = len(sys.modules)
+    for number in itertools.count(1):
         await asyncio.sleep(interval_s)
         libc.malloc_trim()
         pace_collections()
-        lock_own_code()
+        if len(sys.modules) != modules or number % _PASSES_PER_LOCK == 0:
+            modules = len(sys.modules)
+            lock_own_code()

@@ -23,6 +23,7 @@ from cluster.model.nodes.certificate_expiry import RENEW_OR_SET_CLOCK, own_expir
 from cluster.rpc import methods
 from cluster.rpc.messages import RenewCertificateRequest
 from cluster.runtime.log import log
+from cluster.runtime.periods import next_period
 from cluster.system.durable_files import lacks_room
 lazy from cluster.daemon.roles.manager_role import ManagerRole
 
@@ -134,9 +135,9 @@ class NodeCertificate:
             if mine.not_before <= now < due:
                 attempts = 0
                 retry_s = 0.0
-                await asyncio.sleep(LOOK_AT_CLOCK_S)
+                await next_period(LOOK_AT_CLOCK_S)
             elif self._clock.monotonic_s() < retry_s and not has_clock_jumped(tried_at, now):
-                await asyncio.sleep(LOOK_AT_CLOCK_S)
+                await next_period(LOOK_AT_CLOCK_S)
             else:
                 attempts = 1 if has_clock_jumped(tried_at, now) else attempts + 1
                 tried_at = now

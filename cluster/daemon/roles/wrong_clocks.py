@@ -12,6 +12,7 @@ from cluster.model.messages.diagnosis import Finding, finding
 from cluster.replication.driver import Driver
 from cluster.rpc.cluster_clock import ClusterClock
 from cluster.runtime.log import log
+from cluster.runtime.periods import next_period
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
 
@@ -42,7 +43,10 @@ async def hand_over_if_wrong(
         if successors:
             with contextlib.suppress(FailedPrecondition):  # it does not lead any more
                 raft.transfer_leadership(successors[next(attempts) % len(successors)])
-        await asyncio.sleep(HAND_OVER_EVERY_S if successors else LOOK_EVERY_S)
+        if successors:
+            await asyncio.sleep(HAND_OVER_EVERY_S)
+        else:
+            await next_period(LOOK_EVERY_S)
 
 
 def with_clocks(

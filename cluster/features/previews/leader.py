@@ -4,7 +4,6 @@ It keeps nothing in memory: each pass reads from the state what `rules` says is 
 features that own volumes, images, logs and certificates do the removing.
 """
 
-import asyncio
 from functools import partial
 from typing import Final
 
@@ -26,6 +25,7 @@ from cluster.model.nodes.node import Node
 from cluster.model.stack import Preview, Stack
 from cluster.runtime.computation import compute
 from cluster.runtime.log import log
+from cluster.runtime.periods import next_period
 from cluster.runtime.task_group import results_of
 from cluster.store.audit_log import printable
 from cluster.store.previews import preview_of, previews_in
@@ -50,7 +50,7 @@ class PreviewRemover:
     async def expire(self) -> None:
         """End previews on time until cancelled, however long the removal of others takes."""
         while True:
-            await asyncio.sleep(_PERIOD_S)
+            await next_period(_PERIOD_S)
             with log.warning_on(ClusterError, event="cannot end a preview"):
                 while self._is_any_due():
                     await self._store.compute_update(rules.expire_preview)
@@ -60,7 +60,7 @@ class PreviewRemover:
     async def remove(self) -> None:
         """Go on with the removal of each preview that has ended, until cancelled."""
         while True:
-            await asyncio.sleep(_PERIOD_S)
+            await next_period(_PERIOD_S)
             for stack, preview in list(previews_in(self._store.view())):
                 if preview.has_ended:
                     with log.warning_on(ClusterError, event="cannot store a preview's removal"):

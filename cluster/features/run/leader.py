@@ -3,7 +3,6 @@
 A client keeps its task alive by repeated requests, each of which renews the task's *lease*.
 """
 
-import asyncio
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -11,6 +10,7 @@ from typing import Final
 from cluster.errors import ClusterError
 from cluster.features.run.rules import end_runs, is_due
 from cluster.runtime.clock import Clock
+from cluster.runtime.periods import next_period
 from cluster.store.transaction import ClusterStore
 
 _PERIOD_S: Final = 1.0
@@ -42,4 +42,4 @@ class RunLeases:
             if due:
                 with suppress(ClusterError):  # the next look tries again
                     await self._store.update(partial(end_runs, task_ids=due))
-            await asyncio.sleep(_PERIOD_S)
+            await next_period(_PERIOD_S)

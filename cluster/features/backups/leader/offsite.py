@@ -50,6 +50,7 @@ from cluster.model.volumes.offsite import (
 from cluster.replication.backup_file import encrypt_backup
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
+from cluster.runtime.periods import next_period
 from cluster.runtime.task_group import TaskGroup, results_of
 from cluster.store.transaction import ClusterStore
 from stack.engine_api.backup_policy import rate_of
@@ -108,7 +109,7 @@ class OffsiteBackups:
                 ):
                     self._busy.update(job.names)
                     tasks.create_task(self._attempt(job), name="off-site backup")
-                await asyncio.sleep(LOOK_S)
+                await next_period(LOOK_S)
 
     async def _attempt(
         self, job: offsite_jobs.Job, report: Report = silent, *, is_ordered: bool = False

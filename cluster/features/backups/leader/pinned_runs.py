@@ -4,7 +4,6 @@ A *pin* keeps backups from being replaced (`rules.pins`). It is stored within th
 `runs`, so that no later run can come between the backup and its pin.
 """
 
-import asyncio
 import contextlib
 from collections.abc import Sequence
 from functools import partial
@@ -21,6 +20,7 @@ from cluster.model.services.cron import time_text
 from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.model.volumes.backup_pin import BackupPin
 from cluster.runtime.clock import Clock
+from cluster.runtime.periods import next_period
 from cluster.store.transaction import ClusterStore
 from stack.engine_api.backup_policy import DEFAULT_KEEP_S
 
@@ -46,7 +46,7 @@ class PinnedRuns:
                     await self._store.update(partial(pins.drop_pins, pin_ids=expired))
                 for pin in deployments.newly_succeeded(state, now):
                     await self._store.update(partial(pins.note_success, pin_id=pin.id))
-            await asyncio.sleep(_LOOK_EVERY_S)
+            await next_period(_LOOK_EVERY_S)
 
     async def run_manual(self, names: Sequence[str], keep_s: int | None, report: Report) -> None:
         """Back up volumes for a user, and keep the whole run for `keep_s`.

@@ -36,6 +36,7 @@ from cluster.model.volumes.volume_failover import Failover
 from cluster.model.volumes.volume_recovery import Lease, LeftVolume
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
+from cluster.runtime.periods import next_period
 from cluster.runtime.task_group import TaskGroup, run_beside
 from cluster.store.audit_log import record_volume
 from cluster.store.transaction import ClusterStore, Transaction
@@ -164,7 +165,7 @@ class VolumeRecovery:
                     if math.isfinite(failover.due_in_s(state, name, self._down_s, now_s)):
                         begun.add(name)
                         group.create_task(self._try_fetching(name))
-                await asyncio.sleep(LOOK_S)
+                await next_period(LOOK_S)
 
     async def _try_fetching(self, name: str) -> None:
         with contextlib.suppress(ClusterError):
@@ -195,7 +196,7 @@ class VolumeRecovery:
             if any(map(self._has_lapsed, state.nodes.each("state", "down"))):
                 with log.warning_on(ClusterError, event="cannot record that a lease has lapsed"):
                     await self._store.update(self._note_lapsed_leases)
-            await asyncio.sleep(LOOK_S)
+            await next_period(LOOK_S)
 
     def _has_lapsed(self, node: Node) -> bool:
         """Whether a node that is down has ceased to renew its leases."""
@@ -223,7 +224,7 @@ class VolumeRecovery:
                     ClusterError, event="cannot set a volume aside", volume=left.name
                 ):
                     await self._settle_left(left, node)
-            await asyncio.sleep(LOOK_S)
+            await next_period(LOOK_S)
 
     async def _settle_left(self, left: LeftVolume, node: Node) -> None:
         """Keep, discard or set aside a volume that was left on a node, and then drop its record."""

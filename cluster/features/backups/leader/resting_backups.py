@@ -43,6 +43,7 @@ from cluster.model.volumes.backup_pin import RESTING_PREFIX, BackupPin
 from cluster.model.volumes.volume import VolumeBackup
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
+from cluster.runtime.periods import next_period
 from cluster.runtime.state_waits import wait_for_state
 from cluster.runtime.task_group import TaskGroup, results_of, unavailable_after
 from cluster.store.backup_pins import pinned_backups
@@ -93,7 +94,7 @@ class RestingBackups:
         begun: set[str] = set()
         async with TaskGroup() as tasks:
             while True:
-                await asyncio.sleep(LOOK_EVERY_S)
+                await next_period(LOOK_EVERY_S)
                 for name in sorted(resting.volumes_to_settle(self._store.view()) - begun):
                     begun.add(name)
                     tasks.create_task(settle(name), name="back up former data")

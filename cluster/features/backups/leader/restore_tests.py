@@ -45,6 +45,7 @@ from cluster.model.volumes.volume import RestoreTest
 from cluster.runtime.clock import Clock
 from cluster.runtime.computation import compute
 from cluster.runtime.log import log
+from cluster.runtime.periods import next_period
 from cluster.runtime.task_group import TaskGroup, run_beside
 from cluster.store.transaction import ClusterStore
 
@@ -92,7 +93,7 @@ class RestoreTests:
 
         async with TaskGroup() as tasks:
             while True:
-                await asyncio.sleep(LOOK_EVERY_S)
+                await next_period(LOOK_EVERY_S)
                 now = self._clock.now()
                 now_s = self._clock.monotonic_s()
                 find_due = partial(due_restore_tests, self._store.view(), dict(ended_s), now, now_s)

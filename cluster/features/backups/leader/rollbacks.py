@@ -11,7 +11,6 @@ So no revision runs with the data of another, and nothing in the outage grows wi
 client only watches. `rules.data_rollbacks` chooses the backups.
 """
 
-import asyncio
 import contextlib
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -30,6 +29,7 @@ from cluster.model.token import DeployToken
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
+from cluster.runtime.periods import next_period
 from cluster.runtime.state_waits import wait_for_state
 from cluster.store.backup_pins import data_rollback_of
 from cluster.store.state import ClusterState
@@ -97,7 +97,7 @@ class Rollbacks:
                 if begun is not None and begun.is_of_leader and stack.name not in self._running:
                     with log.warning_on(ClusterError, event="cannot give up a rollback"):
                         await self._store.update(partial(rollback_stops.give_up, name=stack.name))
-            await asyncio.sleep(_LOOK_EVERY_S)
+            await next_period(_LOOK_EVERY_S)
 
     def begin(self, order: RollbackOrder, token: DeployToken | None) -> str:
         """Begin a rollback and return its job's ID; the same command follows a running one."""

@@ -46,6 +46,7 @@ from cluster.model.units import Timestamp
 from cluster.runtime.clock import Clock
 from cluster.runtime.computation import compute
 from cluster.runtime.log import log
+from cluster.runtime.periods import next_period
 from cluster.runtime.state_waits import wait_for_state
 from cluster.runtime.task_group import TaskGroup
 from cluster.store.state import ClusterState
@@ -87,7 +88,7 @@ class BackupRuns:
                     tasks.create_task(self._run_due(due), name="backup run")
                 for name in await self._unused_mirrors():
                     tasks.create_task(self._remove_mirror(name, self.freezer.mirrored.pop(name)))
-                await asyncio.sleep(LOOK_EVERY_S)
+                await next_period(LOOK_EVERY_S)
 
     async def run_now(
         self,

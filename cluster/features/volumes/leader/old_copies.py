@@ -5,7 +5,6 @@ leader, or a move of an earlier release. `cluster.locality.old_copies` has the r
 `cluster.features.backups.leader.recovery` tells the nodes.
 """
 
-import asyncio
 from collections.abc import Callable, Collection, Iterator
 from typing import Final
 
@@ -17,6 +16,7 @@ from cluster.locality.old_copies import is_being_set_aside, leave_old_copies, re
 from cluster.model.ids import NodeId
 from cluster.model.nodes.node import Node
 from cluster.runtime.log import log
+from cluster.runtime.periods import next_period
 from cluster.runtime.state_waits import wait_for_state
 from cluster.store.reached_release import has_reached
 from cluster.store.state import ClusterState
@@ -40,7 +40,7 @@ async def set_aside_left_over(store: ClusterStore, busy: Callable[[], Collection
         record_old_copies(tx, homes_of(tx.state).keys() - set(busy()))
 
     while True:
-        await asyncio.sleep(LOOK_S)
+        await next_period(LOOK_S)
         state = store.view()
         if any(_with_name(state, homes_of(state).keys() - set(busy()))):
             with log.warning_on(ClusterError, event="cannot record old copies"):

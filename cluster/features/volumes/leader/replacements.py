@@ -50,6 +50,7 @@ from cluster.model.volumes.volume_exchange import VolumeExchange
 from cluster.orchestrator.slots import with_desired_state
 from cluster.runtime.clock import Clock
 from cluster.runtime.log import log
+from cluster.runtime.periods import next_period
 from cluster.runtime.state_waits import wait_for_state
 from cluster.runtime.task_group import TaskGroup, run_beside
 from cluster.store.state import ClusterState
@@ -327,7 +328,7 @@ class VolumeReplacements:
                 for transfer_id in sorted(due - self._running - settling):
                     settling.add(transfer_id)
                     tasks.create_task(settle(transfer_id), name="settle a restore")
-                await asyncio.sleep(LOOK_S)
+                await next_period(LOOK_S)
 
     async def _delete_expired(self) -> None:
         while True:
