@@ -171,14 +171,15 @@ class RaftCore:
 
     # -- input -------------------------------------------------------------------------------
 
-    def tick(self) -> None:
-        """Advance the logical clock by one tick."""
-        if self._outstanding is not None and self._outstanding.must_sync:
-            transfer.tick_write(self._state)
-        if self._state.role is Role.LEADER:
-            election.tick_leader(self._state)
-        else:
-            election.tick_election(self._state)
+    def tick(self, ticks: int = 1) -> None:
+        """Advance the logical clock; of several ticks at once, only the last sends heartbeats."""
+        for left in reversed(range(ticks)):
+            if self._outstanding is not None and self._outstanding.must_sync:
+                transfer.tick_write(self._state)
+            if self._state.role is Role.LEADER:
+                election.tick_leader(self._state, may_send=left == 0)
+            else:
+                election.tick_election(self._state)
 
     def campaign(self) -> None:
         """Start an election without waiting for the timeout."""
@@ -357,6 +358,20 @@ class RaftCore:
                     append.handle_heartbeat_reply(state, message)
             case TimeoutNow():
                 election.campaign(state, is_transfer=True)
+
+    def step_again(self, heartbeat: Heartbeat) -> bool:
+        """Handle a heartbeat that `step` has had before, if it needs nothing but the same reply.
+
+        Returns:
+            Whether it was handled. The caller then sends that reply; no `Ready` holds it.
+        """
+        state = self._state
+        is_following = state.soft == SoftState(Role.FOLLOWER, heartbeat.sender, heartbeat.term)
+        if not is_following or self._outstanding is not None or self.has_ready():
+            return False
+        self._handle_from_leader(heartbeat)
+        state.messages.clear()
+        return True
 
     # -- output ------------------------------------------------------------------------------
 

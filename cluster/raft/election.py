@@ -137,7 +137,7 @@ def vote_persisted(state: RaftState, ticks: int) -> None:
         state.election_timeout += 2 * ticks
 
 
-def tick_leader(state: RaftState) -> None:
+def tick_leader(state: RaftState, *, may_send: bool) -> None:
     """Send heartbeats (Raft paper, 5.2); step down without a quorum (thesis, 6.2).
 
     A leadership transfer that takes longer than an election timeout is aborted (thesis, 3.10).
@@ -150,7 +150,7 @@ def tick_leader(state: RaftState) -> None:
         if state.config.check_quorum and not _check_quorum_and_reset(state):
             become_follower(state, state.term, 0)
             return
-    if state.heartbeat_elapsed >= state.config.heartbeat_ticks:
+    if may_send and state.heartbeat_elapsed >= state.config.heartbeat_ticks:
         state.heartbeat_elapsed = 0
         append.broadcast_heartbeat(state)
 

@@ -5,7 +5,7 @@ from enum import Enum
 import msgspec
 
 from cluster.raft.entry import Entry, HardState, Snapshot
-from cluster.raft.messages import Message
+from cluster.raft.messages import Heartbeat, HeartbeatReply, Message
 
 
 class Role(Enum):
@@ -50,3 +50,11 @@ class Ready(msgspec.Struct, frozen=True, kw_only=True):
     # The write must be synced. If false, only the commit index has changed, and writing it can wait
     # for the next batch.
     must_sync: bool = False
+
+    @property
+    def is_routine(self) -> bool:
+        """Whether it holds only heartbeats or replies to them, for which no read waits."""
+        return self == Ready(messages=self.messages) and all(
+            isinstance(message, Heartbeat | HeartbeatReply) and not message.read_number
+            for message in self.messages
+        )

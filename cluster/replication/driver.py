@@ -16,7 +16,8 @@ All calls belong to one event loop:
     index = driver.propose(data, driver.soft.term)   # on the leader
     await driver.read_barrier()                      # then the state can be read
 
-`run` ticks the core and processes each `Ready`. One thread writes the log, another one snapshots.
+`run` ticks the core when `tick_timer` says so, and processes each `Ready`. One thread writes the
+log, another one snapshots.
 During a write, the loop applies committed entries and accepts messages and proposals.
 All proposals that arrive during one sync share the next (group commit).
 
@@ -54,15 +55,16 @@ from cluster.errors import (
 from cluster.metrics.histogram import Histogram
 from cluster.raft.core import ProposalDropped, RaftCore
 from cluster.raft.entry import ConfState, Entry, HardState, Snapshot
-from cluster.raft.messages import InstallSnapshot, Message
+from cluster.raft.messages import Heartbeat, InstallSnapshot, Message
 from cluster.raft.quorum import LOSS_OF_QUORUM, majority
 from cluster.raft.raft_log import LostEntries
 from cluster.raft.ready import ReadState, Ready, Role, SoftState
 from cluster.replication.member_tracker import MemberTracker
 from cluster.replication.snapshot_policy import SnapshotPolicy
 from cluster.replication.storage import RaftStorage
+from cluster.replication.tick_timer import QUIET_FOLLOWER_TICKS, QUIET_LEADER_TICKS, TickTimer
 from cluster.runtime.log import log
-from cluster.runtime.task_group import TaskGroup, errors_in, wait_at_most
+from cluster.runtime.task_group import TaskGroup, errors_in
 from cluster.system.durable_files import lacks_room
 
 REPLY_TIMEOUT_S = 1.0
@@ -145,7 +147,7 @@ class Driver:
         self._peers = peers
         self._options = options
         self._wake = asyncio.Event()
-        self._has_peers = asyncio.Event()
+        self._timer = TickTimer(options.tick_s, self._tick)
         self._unwritten_hard: HardState | None = None
         self.snapshot_times = Histogram()  # how long it took to encode and write each snapshot
         self._last_snapshot = core.log.snapshot.index
@@ -186,6 +188,11 @@ class Driver:
         """The index of the newest entry in this member's state."""
         return self._core.log.applied
 
+    @property
+    def is_quiet(self) -> bool:
+        """Whether this member has had no work but heartbeats for a while."""
+        return self._timer.is_quiet
+
     def missing_entries(self) -> dict[int, int]:
         """Return how many committed entries the others lack; empty unless this one leads."""
         if self._core.soft.role is not Role.LEADER:
@@ -205,6 +212,7 @@ class Driver:
         loop = asyncio.get_running_loop()
         began_s = loop.time()
         while True:
+            self._timer.note_work()  # a quiet leader gets replies late, even from the dead
             found = self.tracker.active_since(began_s)
             is_late = loop.time() - began_s >= REPLY_TIMEOUT_S
             if len(found) == len(self._core.conf.members) or is_late:
@@ -231,7 +239,7 @@ class Driver:
             index = self._core.propose_conf(conf)
         except ProposalDropped as error:
             raise FailedPrecondition(str(error)) from error
-        self._has_peers.set()
+        self._timer.note_work()
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._conf_changes.append((index, future))
         self._wake.set()
@@ -278,7 +286,7 @@ class Driver:
         """
         try:
             async with TaskGroup() as group:
-                group.create_task(self._tick())
+                self._timer.start(1)
                 group.create_task(self._raise_failure())
                 if self._core.conf.voters == (self._core.id,):
                     self._core.campaign()  # a single member need not wait for a timeout
@@ -291,6 +299,7 @@ class Driver:
             raise errors_in(fatal)[0] from failures
         finally:
             self._is_stopped = True
+            self._timer.stop()
             machine.role_changed(SoftState(Role.FOLLOWER, 0, self._core.soft.term))
             self._fail_waiting(_SHUTTING_DOWN, _SHUTTING_DOWN)
             # These wait for writes in progress, so that none comes after `close`.
@@ -355,6 +364,14 @@ class Driver:
         assert not isinstance(message, InstallSnapshot)
         self._step(message)
 
+    def step_again(self, heartbeat: Heartbeat) -> bool:
+        """Handle a heartbeat once more, as `RaftCore.step_again` does; `Peers` gets no reply."""
+        if self._is_stopped or not self._core.step_again(heartbeat):
+            return False
+        self.tracker.record_message(heartbeat.sender)
+        self._postpone_ticks()
+        return True
+
     async def receive_snapshot(self, message: InstallSnapshot, data: bytes) -> None:
         """Save a snapshot from the leader, then handle its message.
 
@@ -410,25 +427,35 @@ class Driver:
     async def _raise_failure(self) -> None:
         raise await self._failures.get()
 
-    async def _tick(self) -> None:
-        while True:
-            await self._wait_for_tick()
-            before = self._core.transferee
-            self._core.tick()
-            if self._core.transferee and not before:
-                log.warning("slow disk, handing over leadership", to=self._core.transferee)
-            self.tracker.update()
-            self._handle_while_writing()
-            if self._core.has_ready():
-                self._wake.set()
+    def _tick(self, ticks: int) -> None:
+        try:
+            self._take_ticks(ticks)
+        except Exception as error:  # noqa: BLE001 - the event loop would only log it
+            self._fail(error)
 
-    async def _wait_for_tick(self) -> None:
+    def _take_ticks(self, ticks: int) -> None:
         core = self._core
-        if core.soft.role is not Role.LEADER or core.conf.members != (core.id,):
-            await asyncio.sleep(self._options.tick_s)
-            return
-        self._has_peers.clear()
-        await wait_at_most(IDLE_TICKS * self._options.tick_s, self._has_peers.wait())
+        if self._machine_of_write is not None:
+            self._timer.note_work()
+        before = core.transferee
+        core.tick(ticks)
+        if core.transferee and not before:
+            log.warning("slow disk, handing over leadership", to=core.transferee)
+        self.tracker.update()
+        self._handle_while_writing()
+        if core.has_ready():
+            self._wake.set()
+        if core.soft.role is not Role.LEADER:
+            self._timer.start(1)
+        elif core.conf.members == (core.id,):
+            self._timer.start(1, slowed_by=IDLE_TICKS)
+        else:
+            self._timer.start(QUIET_LEADER_TICKS if self.is_quiet else 1)
+
+    def _postpone_ticks(self) -> None:
+        """After a heartbeat, let a quiet follower sleep until the next one is overdue."""
+        if self.is_quiet:
+            self._timer.start(QUIET_FOLLOWER_TICKS)
 
     async def _work(self, machine: StateMachine, group: TaskGroup) -> None:
         while True:
@@ -442,6 +469,10 @@ class Driver:
     async def _handle(self, ready: Ready, machine: StateMachine) -> None:
         """Process a `Ready` in the order that `cluster.raft.core` prescribes."""
         self._machine_of_write = machine
+        if not ready.is_routine:
+            self._timer.note_work()
+        elif self._core.soft.role is Role.FOLLOWER:
+            self._postpone_ticks()
         if ready.messages:
             self._peers.send(ready.messages)
         hard = ready.hard or self._unwritten_hard

@@ -2,7 +2,8 @@
 
 Heartbeats, votes and replies are small and never wait for entries. Entries are sent one batch after
 the other, to keep their order; a large batch is sent in `chunks` on a connection of its own. A
-message that cannot be delivered is dropped, and Raft sends it again.
+message that cannot be delivered is dropped, and Raft sends it again. Most heartbeats of a quiet
+group are no calls, but `repeats`.
 
 A generation is a period in the cluster's history. A new one begins when the cluster is restored or
 forcibly reinitialized.
@@ -14,7 +15,7 @@ import itertools
 import math
 from collections import deque
 from collections.abc import Callable
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -22,11 +23,13 @@ from cluster.errors import ClusterError, Contested, Superseded, Unavailable
 from cluster.raft.messages import (
     AppendEntries,
     AppendReply,
+    Heartbeat,
     HeartbeatReply,
     Message,
 )
 from cluster.replication.chunks import ChunkSizer, call_timeout_s
 from cluster.replication.driver import Driver
+from cluster.replication.repeats import REPEAT_S, RepeatSender
 from cluster.rpc import methods
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.error_status import DeadlineExceeded, NotConnected
@@ -53,7 +56,11 @@ RETRY_DELAY_S: Final = 0.2
 """After `QUICK_RETRIES` failed calls in a row, further calls are this far apart."""
 
 KEPT_ROUND_TRIPS: Final = 50
-"""The link is judged by this many calls: five seconds of heartbeats."""
+KEPT_ROUND_TRIPS_S: Final = 5.0
+"""The link is judged by at most this many calls, of at most this age."""
+
+MAX_UNUSED_S: Final = 60.0
+"""A connection that seems to be open gets a call after this time all the same."""
 
 SILENT_ROUND_TRIPS: Final = 3
 """A working link may be silent for this many of its fastest round trips, in which TCP repairs a
@@ -67,6 +74,18 @@ MAX_SMALL_BYTES: Final = 64 << 10
 MAX_QUEUED: Final = 4096
 
 
+class _RoundTrip(NamedTuple):
+    took_s: float
+    ended_s: float
+
+
+class _Answer(NamedTuple):
+    """What remains of a response once its messages are handled."""
+
+    channel: NodeChannel
+    repeat_key: str
+
+
 class Connection:
     """A connection to a member, opened on demand and replaced when its address changes."""
 
@@ -77,6 +96,14 @@ class Connection:
         self._channel: NodeChannel | None = None
         self._old: list[NodeChannel] = []
         self.is_stale = False  # open a new one before the next call
+
+    @property
+    def needs_call(self) -> bool:
+        """Whether the next call would open a connection, or has news for the member."""
+        channel = self._channel
+        if channel is None or self.is_stale or channel.addr != self._address():
+            return True
+        return channel.needs_call
 
     async def get(self) -> NodeChannel:
         """Return the channel for the next call.
@@ -165,11 +192,13 @@ class MemberLink:
         self._is_bulk_failing = False  # the last large batch was not delivered
         self._last_reply_s = 0.0
         self._overdue_at_s = math.inf
-        self._round_trips_s: deque[float] = deque(maxlen=KEPT_ROUND_TRIPS)
+        self._round_trips: deque[_RoundTrip] = deque(maxlen=KEPT_ROUND_TRIPS)
         self._silence_s = 0.0
         self._open_calls = 0  # calls from the other member that wait for replies
         self._replies: list[Message] = []
         self._has_replies = asyncio.Event()
+        self._repeats: RepeatSender | None = None
+        self._open_repeats_at_s = 0.0  # no connection for them is opened before
 
     @property
     def is_failing(self) -> bool:
@@ -202,10 +231,17 @@ class MemberLink:
         """Open new connections before the next call."""
         self._connection.is_stale = True
         self._bulk_connection.is_stale = True
+        self._repeats = None
 
     def probe(self) -> None:
         """Make a call even without messages, to open the connection or find that it fails."""
         self._small_wake.set()
+
+    def keep_open(self) -> None:
+        """Make a call without messages, unless the connection is known to work."""
+        unused_s = asyncio.get_running_loop().time() - self._last_reply_s
+        if self._failures or unused_s > MAX_UNUSED_S or self._connection.needs_call:
+            self.probe()
 
     # -- queues ------------------------------------------------------------------------------
 
@@ -225,9 +261,17 @@ class MemberLink:
         elif self._open_calls and isinstance(message, AppendReply | HeartbeatReply):
             self._replies.append(message)
             self._has_replies.set()
-        else:
+        elif not self._repeat(message):
             self._small.append(message)
             self._small_wake.set()
+
+    def _repeat(self, message: Message) -> bool:
+        """Send a message as one of the `repeats` if possible; return whether it was."""
+        repeats = self._repeats
+        if repeats is not None and isinstance(message, Heartbeat) and repeats.send(message):
+            return True
+        self._repeats = None
+        return False
 
     def drop_older(self, term: int) -> None:
         """Drop the entries of earlier terms than `term`."""
@@ -254,14 +298,41 @@ class MemberLink:
         timeout_s = SLOW_CALL_TIMEOUT_S if self._failures % 2 else CALL_TIMEOUT_S
         began_s = asyncio.get_running_loop().time()
         is_typical = not self._is_busy
-        if await self._call(batch, timeout_s + 2 * self._silence_s) and is_typical:
-            recent = self._round_trips_s
-            recent.append(asyncio.get_running_loop().time() - began_s)
-            self._silence_s = SILENT_ROUND_TRIPS * (min(recent) + max(recent))
-            self._member.report_silence(self._raft_id, self._silence_s)
+        answer = await self._call(batch, timeout_s + 2 * self._silence_s)
+        if answer is None:
+            return
+        if is_typical:
+            self._record_round_trip(began_s)
+        if answer.repeat_key and batch and isinstance(batch[-1], Heartbeat):
+            await self._begin_repeats(answer.channel, batch[-1], answer.repeat_key)
 
-    async def _call(self, batch: tuple[Message, ...], timeout_s: float) -> bool:
-        """Deliver a small batch; return whether it has arrived."""
+    def _record_round_trip(self, began_s: float) -> None:
+        now_s = asyncio.get_running_loop().time()
+        recent = self._round_trips
+        recent.append(_RoundTrip(now_s - began_s, now_s))
+        while recent[0].ended_s < now_s - KEPT_ROUND_TRIPS_S:
+            recent.popleft()
+        times_s = [trip.took_s for trip in recent]
+        self._silence_s = SILENT_ROUND_TRIPS * (min(times_s) + max(times_s))
+        self._member.report_silence(self._raft_id, self._silence_s)
+
+    async def _begin_repeats(self, channel: NodeChannel, heartbeat: Heartbeat, key: str) -> None:
+        """Open the connection for `repeats`; until that is done, heartbeats remain calls."""
+        loop = asyncio.get_running_loop()
+        if loop.time() < self._open_repeats_at_s:
+            return
+        self._open_repeats_at_s = loop.time() + REPEAT_S  # one attempt at a time, and few that fail
+        last_reply_s = self._last_reply_s
+        if not await channel.heartbeats.open(timeout_s=SLOW_CALL_TIMEOUT_S):
+            return
+        self._open_repeats_at_s = 0.0
+        if channel.needs_call:  # it may have been closed meanwhile
+            channel.heartbeats.close()
+        elif self._last_reply_s == last_reply_s:  # otherwise a later call has replaced the key
+            self._repeats = RepeatSender(self._member, channel, heartbeat, key)
+
+    async def _call(self, batch: tuple[Message, ...], timeout_s: float) -> _Answer | None:
+        """Deliver a small batch; return None if it has not arrived."""
         began_s = asyncio.get_running_loop().time()
         self._overdue_at_s = min(self._overdue_at_s, began_s + CALL_TIMEOUT_S)
         if self._is_busy:
@@ -273,7 +344,7 @@ class MemberLink:
             response = await channel.call(methods.RAFT_MESSAGES, request, timeout_s=timeout_s)
         except ClusterError as error:
             await self._handle_failure(error, channel, began_s)
-            return False
+            return None
         self._last_reply_s = asyncio.get_running_loop().time()
         self._overdue_at_s = math.inf
         if self._failures:
@@ -281,7 +352,7 @@ class MemberLink:
             self._is_busy = False
             log.info("raft member reached", member=self._raft_id)
         self._step_all(response.messages)
-        return True
+        return _Answer(channel, response.repeat_key)
 
     async def _handle_failure(
         self, error: ClusterError, channel: NodeChannel | None, began_s: float
@@ -340,7 +411,7 @@ class MemberLink:
 
     async def _send_entries(self, batch: tuple[Message, ...], size_bytes: int) -> None:
         if size_bytes <= MAX_SMALL_BYTES:
-            if not await self._call(batch, call_timeout_s(size_bytes, CALL_TIMEOUT_S)):
+            if await self._call(batch, call_timeout_s(size_bytes, CALL_TIMEOUT_S)) is None:
                 self._drop_entries()
             return
         channel: NodeChannel | None = None

@@ -37,6 +37,7 @@ from cluster.raft.messages import (
 from cluster.replication.chunks import ChunkBuffer, ChunkSizer, call_timeout_s
 from cluster.replication.driver import Driver
 from cluster.replication.member_link import MemberLink
+from cluster.replication.repeats import RepeatReceiver
 from cluster.rpc import methods
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.error_status import NotConnected
@@ -63,8 +64,8 @@ SNAPSHOT_PAUSES_S: Final = (0.2, 2.0, 10.0, 30.0)
 disk."""
 
 KEEP_OPEN_S: Final = 3.0
-"""A follower calls the other voters this often. Between distant sites, opening connections would
-take longer than the election that needs them."""
+"""A follower checks its connections to the other voters this often. Between distant sites, opening
+them would take longer than the election that needs them."""
 
 PROBE_LEADER_S: Final = 0.3
 """A follower calls a leader that is silent for this long, to see whether its process has ended."""
@@ -99,6 +100,7 @@ class RaftPeers:
 
     def __post_init__(self) -> None:
         self._member: Driver  # `attach` sets it
+        self._repeats: RepeatReceiver  # and this
         self._group: TaskGroup | None = None
         self._links: dict[int, MemberLink] = {}
         self._term = 0
@@ -114,6 +116,7 @@ class RaftPeers:
     def attach(self, member: Driver) -> None:
         """Set the member that handles incoming messages."""
         self._member = member
+        self._repeats = RepeatReceiver(member)
 
     def serve_on(self, server: RpcServer) -> None:
         """Add the handlers to a server that is not running yet."""
@@ -182,7 +185,7 @@ class RaftPeers:
             self._keep_open_at_s = now_s + KEEP_OPEN_S
             for voter in self._member.conf.voters:
                 if voter != self._raft_id:
-                    self._link_to(group, voter).probe()
+                    self._link_to(group, voter).keep_open()
 
     def _link_to(self, group: TaskGroup, raft_id: int) -> MemberLink:
         link = self._links.get(raft_id)
@@ -269,7 +272,24 @@ class RaftPeers:
         replies: tuple[Message, ...] = ()
         if self._group is not None and any(isinstance(m, _WITH_REPLY) for m in request.messages):
             replies = await self._link_to(self._group, request.messages[0].sender).replies()
-        return RaftBatch(messages=replies)
+        return RaftBatch(messages=replies, repeat_key=self._repeat_key(request.messages, replies))
+
+    def _repeat_key(self, messages: Sequence[Message], replies: Sequence[Message]) -> str:
+        """Return the key with which the leader may repeat its heartbeat, "" for none."""
+        match messages, replies:
+            # A slow link gets none, as only calls measure how long it may be silent.
+            case [Heartbeat(read_number=0, slack=0) as heartbeat], [HeartbeatReply()]:
+                return self._repeats.offer(heartbeat) if self._member.is_quiet else ""
+            case _:
+                return ""
+
+    def beat_with_key(self, key: str) -> int | None:
+        """Handle one of the leader's `repeats`, as a `cluster.rpc.heartbeat_connection.Beat`."""
+        heartbeat = self._repeats.receive(key)
+        if heartbeat is None or self._group is None:
+            return None
+        self._prepare_for_leader_loss(self._group, heartbeat.sender)
+        return 0  # the leader needs no period
 
     async def handle_batch_chunk(self, caller: NodeIdentity, request: BatchChunk) -> BatchProgress:
         """Store a chunk of a large batch; after the last one, handle the batch.

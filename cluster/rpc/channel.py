@@ -4,6 +4,7 @@ The other side is `cluster.rpc.server`.
 """
 
 import asyncio
+import math
 from collections.abc import AsyncGenerator, Iterator
 from contextlib import contextmanager
 
@@ -12,6 +13,7 @@ import msgspec
 
 from cluster.ca.credentials import NodeCredentials
 from cluster.errors import Unavailable
+from cluster.model.units import SECOND_NS
 from cluster.rpc.error_status import DeadlineExceeded, NotConnected, error_of_call
 from cluster.rpc.heartbeat_connection import HeartbeatConnection
 from cluster.rpc.join_client import split_addr
@@ -21,6 +23,9 @@ from cluster.runtime.clock import Clock, SystemClock
 
 REACH_TIMEOUT_S = 1.5
 """Long enough for a second SYN, which the kernel sends after a second."""
+
+CLOCK_JUMP_S = 5.0
+"""A wall clock that has moved by this much against the monotonic one was set."""
 
 
 class NodeChannel:
@@ -51,6 +56,24 @@ class NodeChannel:
         self._options = options
         self._opened: grpc.aio.Channel | None = None
         self._is_closed = False
+        self._reported_origin_s = -math.inf  # `_clock_origin_s` at the last call
+
+    @property
+    def heartbeats(self) -> HeartbeatConnection:
+        """The separate connection for heartbeats, which `close` ends too."""
+        if self._heartbeats is None:
+            host, port = split_addr(self.addr)
+            self._heartbeats = HeartbeatConnection(host, port, self.credentials.root_ca_pem)
+        return self._heartbeats
+
+    @property
+    def needs_call(self) -> bool:
+        """Whether even an empty call is of use: to connect, or to report a clock that was set."""
+        if self._opened is None or self._is_closed:
+            return True
+        if abs(self._clock_origin_s() - self._reported_origin_s) > CLOCK_JUMP_S:
+            return True
+        return self._opened.get_state() is not grpc.ChannelConnectivity.READY
 
     @property
     def _channel(self) -> grpc.aio.Channel:
@@ -104,13 +127,10 @@ class NodeChannel:
         Raises:
             DeadlineExceeded: the manager did not respond within `timeout_s`.
         """
-        if self._heartbeats is None:
-            host, port = split_addr(self.addr)
-            self._heartbeats = HeartbeatConnection(host, port, self.credentials.root_ca_pem)
         try:
-            return await self._heartbeats.beat(key, timeout_s=timeout_s)
+            return await self.heartbeats.beat(key, timeout_s=timeout_s)
         except TimeoutError as error:
-            self._heartbeats.close()
+            self.heartbeats.close()
             raise DeadlineExceeded(
                 f"manager {self.addr} did not respond to a heartbeat within {timeout_s:.1f} s"
             ) from error
@@ -166,7 +186,12 @@ class NodeChannel:
         return DuplexCall(method, remote(), self)
 
     def _clock_metadata(self) -> tuple[tuple[str, str]]:
+        self._reported_origin_s = self._clock_origin_s()
         return ((CLOCK_KEY, str(self._clock.now())),)
+
+    def _clock_origin_s(self) -> float:
+        """Return what the wall clock showed at the monotonic time 0, which changes if it is set."""
+        return self._clock.now() / SECOND_NS - self._clock.monotonic_s()
 
     @contextmanager
     def errors(self) -> Iterator[None]:

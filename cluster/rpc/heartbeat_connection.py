@@ -9,6 +9,9 @@ gRPC, whose error says what is wrong.
 A node that sends a heartbeat every second reads the response only just before it sends the next
 heartbeat, because waking up costs its host more than the exchange itself. A missing response is
 noticed at the same time as if the node had waited for it.
+
+The leader of a quiet Raft group sends its heartbeats to the other managers in the same way, with a
+key from each of them (`cluster.replication.repeats`).
 """
 
 import asyncio
@@ -148,6 +151,52 @@ class HeartbeatConnection:
             self.close()
             return None
         return self._period_ns
+
+    async def open(self, *, timeout_s: float) -> bool:
+        """Prepare for `send`, unless that is possible already; return whether it is."""
+        is_answered = self.has_responded()
+        if self._tls is not None:
+            now_s = asyncio.get_running_loop().time()
+            if self._respond_by_s is None or now_s < self._respond_by_s:
+                return is_answered
+            self.close()
+        try:
+            async with asyncio.timeout(timeout_s):
+                self._tls = await self._connect()
+        except OSError, ClusterError:
+            return False
+        self._respond_by_s = None
+        return True
+
+    def send(self, key: str, *, timeout_s: float) -> bool:
+        """Send a heartbeat after `has_responded`, without waiting; return whether it has left.
+
+        If the response takes longer than `timeout_s`, `open` replaces the connection.
+        """
+        assert self._tls is not None
+        try:
+            self._tls.send(key.encode().ljust(KEY_BYTES))
+        except OSError:
+            self.close()
+            return False
+        self._respond_by_s = asyncio.get_running_loop().time() + timeout_s
+        return True
+
+    def has_responded(self) -> bool:
+        """Return whether the connection is open, and the manager has taken the last `send`."""
+        if self._tls is None:
+            return False
+        try:
+            response = self._tls.recv(PERIOD_BYTES)  # it is one TLS record
+        except ssl.SSLWantReadError:
+            return self._respond_by_s is None
+        except OSError:
+            response = b""
+        if len(response) != PERIOD_BYTES:
+            self.close()
+            return False
+        self._respond_by_s = None
+        return True
 
     def close(self) -> None:
         """End the connection."""

@@ -353,11 +353,13 @@ class RenewCertificateRequest(ObjectStruct, frozen=True, kw_only=True, gc=False)
 class RaftBatch(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """Raft messages to one member, in order; replies go to `sender_addr` (host:port).
 
-    It is also the response to such a batch, with the replies that the member has at once.
+    It is also the response to such a batch, with the replies that the member has at once. With a
+    `repeat_key` in it, the leader may repeat its heartbeat (`cluster.replication.repeats`).
     """
 
     messages: tuple[Message, ...]
     sender_addr: str = ""
+    repeat_key: str = ""
 
 
 class BatchChunk(ObjectStruct, frozen=True, kw_only=True, gc=False):

@@ -22,8 +22,10 @@ from cluster.model.services.secrets_configs import Config, ConfigSpec
 from cluster.replication.bootstrap import open_store
 from cluster.replication.peers import RaftPeers
 from cluster.rpc.channel import NodeChannel
+from cluster.rpc.heartbeat_connection import HeartbeatServer
 from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
+from cluster.rpc.settings import HEARTBEAT_SERVER_NAME
 from cluster.runtime.clock import SystemClock
 from cluster.store.transaction import Transaction
 
@@ -92,11 +94,13 @@ async def main(settings: Settings) -> None:
         return web.Response(text=name)
 
     host, _, port = own_addr.rpartition(":")
+    heartbeats = HeartbeatServer(credentials, peers.beat_with_key)
+    routes = {HEARTBEAT_SERVER_NAME: heartbeats.serve_connection}
     http = web.Server(put, access_log=None)
     async with (
         asyncio.TaskGroup() as group,
         server,
-        open_multiplexer(host, int(port), {}, server.serve_connection),
+        open_multiplexer(host, int(port), routes, server.serve_connection),
     ):
         group.create_task(peers.run())
         group.create_task(store.run())

@@ -169,7 +169,7 @@ class ManagerRole:
             on_unreached=self._cut_off.note,
         )
         self.dispatcher.serve_on(self.server)
-        self._heartbeat_server = HeartbeatServer(credentials, self.dispatcher.beat_with_key)
+        self._heartbeat_server = HeartbeatServer(credentials, self._beat_with_key)
         self.find_paths = NodePaths(self.dispatcher, new_id).find_paths
         Attachments(self.store, new_id).serve_on(self.server)
         self.logs = LogBroker(self.store, clock=clock, new_id=new_id)
@@ -549,6 +549,11 @@ class ManagerRole:
                     elif isinstance(change.item, Cluster):
                         self._accept_roots(committed.state)
                 before = committed.state
+
+    def _beat_with_key(self, key: str) -> int | None:
+        """Take the heartbeat of a node on the leader, or that of the leader on a follower."""
+        period_ns = self.dispatcher.beat_with_key(key)
+        return self._peers.beat_with_key(key) if period_ns is None else period_ns
 
     def _hear_clock(self, caller: NodeIdentity, certificate_pem: str, time: Timestamp) -> None:
         """Pass a caller's time to the cluster's clock; a former manager counts as a worker."""

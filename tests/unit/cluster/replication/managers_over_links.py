@@ -17,9 +17,10 @@ from cluster.replication.peers import RaftPeers
 from cluster.replication.replicated_store import ReplicatedStore
 from cluster.replication.storage import RaftStorage
 from cluster.rpc.channel import NodeChannel
+from cluster.rpc.heartbeat_connection import HeartbeatServer
 from cluster.rpc.multiplexer import open_multiplexer
 from cluster.rpc.server import RpcServer
-from cluster.rpc.settings import RAFT_OPTIONS
+from cluster.rpc.settings import HEARTBEAT_SERVER_NAME, RAFT_OPTIONS
 from cluster.runtime.clock import SystemClock
 from cluster.store.codec import decode_snapshot, encode_snapshot
 from cluster.store.state import ClusterState
@@ -84,7 +85,10 @@ async def managers_over(directory: Path, links: dict[int, SlowLink]) -> AsyncIte
             server = RpcServer(own, clock=SystemClock(), leader_addr=lambda: "")
             peers.serve_on(server)
             await stack.enter_async_context(server)
-            front = open_multiplexer("127.0.0.1", 0, {}, server.serve_connection)
+            routes = {
+                HEARTBEAT_SERVER_NAME: HeartbeatServer(own, peers.beat_with_key).serve_connection
+            }
+            front = open_multiplexer("127.0.0.1", 0, routes, server.serve_connection)
             host, port = await stack.enter_async_context(front)
             host, port = await stack.enter_async_context(link.to(host, port))
             for other in links:

@@ -49,6 +49,7 @@ class Inbox:
     """A member that records messages and unreachable peers."""
 
     conf = ConfState()
+    is_quiet = False
 
     def __init__(self) -> None:
         self.taken: list[Message] = []

@@ -72,7 +72,7 @@ async def test_a_replaced_leader_confirms_no_update_without_changes(
         await group.update(create("a"))
         old = await group.leader()
         # It is suspended while another one takes over, and does not notice the time.
-        old.driver._core.tick = lambda: None  # type: ignore[method-assign]
+        old.driver._core.tick = lambda _: None  # type: ignore[method-assign]
         group.cut_off.add(group.id_of(old))
         await group.update(create("b"))
         asked = asyncio.ensure_future(old.update(work))
