@@ -461,7 +461,8 @@ class Connection:
             with self._lock, self._early.announcing([_PING]):
                 self.forget_reads()  # they may be of another server
                 # Headers may have a login, which must wait until the server is known.
-                reads = (read for read in self._early.first_reads() if not read.headers)
+                first = self._early.first_reads()
+                reads = (read for read in first if dict(read.headers).keys() <= {"Content-Type"})
                 self._keep(list(dict.fromkeys([_PING, *reads])), _NEWEST_PREFIX)
                 self._result(_PING)
             prefix = self._offered_prefix()

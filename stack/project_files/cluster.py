@@ -5,7 +5,7 @@
 A delivery brings the project's files into the volume that holds a writable path.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
 from stack.engine_api.file_comparison import Comparison
@@ -55,6 +55,10 @@ class Cluster(Protocol):
         """Return the answers to some questions, in their order; all take one round trip."""
         ...
 
+    def stored_blobs(self) -> Mapping[str, Collection[str]]:
+        """Return the blobs of each of `Facts.manifests`, unless the managers have lost it."""
+        ...
+
     def sent_files(self, path: str, /) -> Collection[str]:
         """Return the files that running services have in a read-only directory, relative to it."""
         ...
@@ -78,6 +82,10 @@ class NoCluster:
     def compare(self, questions: Sequence[Question], /) -> list[Answer]:
         """Return None for each, as no node has a volume."""
         return [None for _ in questions]
+
+    def stored_blobs(self) -> Mapping[str, Collection[str]]:
+        """Return that the managers have none."""
+        return {}
 
     def sent_files(self, _path: str, /) -> Collection[str]:
         """Return that no service has any."""

@@ -150,6 +150,10 @@ class Disk(Protocol):
         """Pack the entries of the path `local` that have `stored`, as `packing.packed` does."""
         ...
 
+    def stand_in(self, archive: Archive) -> bytes:
+        """Return a secret for such entries without packs, as `packing.stand_in` does."""
+        ...
+
     def has_untracked(self, path: str, without: Collection[str], since_ns: int = 0) -> bool:
         """Whether a path has a file newer than `since_ns` that is untracked or differs from git.
 

@@ -26,6 +26,7 @@ from stack.engine_api.content_digest import content_digest
 from stack.engine_api.file_comparison import DIGEST_BYTES, Comparison
 from stack.engine_api.host_paths import is_within, normal_path, overlap
 from stack.engine_api.losses import Loss
+from stack.engine_api.packs import PACKS_LABEL
 from stack.engine_api.project_files import (
     FILES_LABEL,
     SOURCE_LABEL,
@@ -51,7 +52,6 @@ from stack.project_files.line_ends import say_broken_scripts
 from stack.project_files.names import archive_key
 from stack.project_files.node_files import check_replaced, node_labels
 from stack.project_files.own_node import has_others_data, holds_data
-from stack.project_files.packing import stand_in
 from stack.project_files.two_places import FOR_EVER, passed_over_until
 from stack.project_files.use_index import upwards
 from stack.project_files.uses import Use
@@ -331,9 +331,11 @@ class _Plan:
             question = self._question(archive) if has_data and not self._held.is_copy else None
             return offer._replace(is_settled=True, question=question)
         labels = self._digests(entries)
-        is_same = bool(running) and all(self._has_same_files(one, labels) for one in running)
+        is_same = bool(running) and all(
+            labels.items() <= self._labels_of(one).items() for one in running
+        )
         if is_same and overwrite is None and (self._held.is_copy or not has_data):
-            return offer._replace(is_settled=True)
+            return offer._replace(labels=labels)
         is_new_copy = self._held.is_copy and not running
         return offer._replace(
             labels=labels, question=None if is_new_copy else self._question(archive)
@@ -429,7 +431,8 @@ class _Plan:
 
     def _is_as_good(self, fill: Fill, labels: dict[str, str], comparison: Comparison) -> bool:
         """Whether a running archive gives containers what one with these labels would."""
-        if fill.secret in self._layout.facts.without_packs:
+        manifest = self._labels_of(fill).get(PACKS_LABEL)
+        if manifest is not None and manifest not in self._layout.cluster.stored_blobs():
             return False
         label = SOURCE_LABEL if comparison.content == "written" else FILES_LABEL
         digest = self._labels_of(fill).get(label)
@@ -490,7 +493,7 @@ class _Plan:
             has_same_files = labels.items() <= (secret["Spec"].get("Labels") or {}).items()
             if has_same_files and archive.overwrite is None:  # packing would give this secret
                 return Delivery(key, secret=name)
-        content = stand_in(archive)
+        content = layout.disk.stand_in(archive)
         layout.room_bytes -= len(content)
         return Delivery(key, content, labels)
 
@@ -501,11 +504,6 @@ class _Plan:
         secrets = self._layout.facts.secrets
         checksums = {secrets.get(fill.secret, {}).get("Checksum") for fill in running}
         return checksums == {hashlib.sha256(pack_archive(archive)).hexdigest()}
-
-    def _has_same_files(self, fill: Fill, labels: Mapping[str, str]) -> bool:
-        """Whether a running archive has the digests in `labels`, and no pack of it is lost."""
-        is_whole = fill.secret not in self._layout.facts.without_packs
-        return is_whole and labels.items() <= self._labels_of(fill).items()
 
     def _labels_of(self, fill: Fill) -> dict[str, str]:
         secret = self._layout.facts.secrets.get(fill.secret)

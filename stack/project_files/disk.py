@@ -40,7 +40,7 @@ from stack.project_files.digest_cache import DigestCache, kept_digests
 from stack.project_files.file_system import FileSystem, OwnFileSystem
 from stack.project_files.links import Links
 from stack.project_files.names import relative_path
-from stack.project_files.packing import packed
+from stack.project_files.packing import packed, stand_in
 from stack.project_files.tracked import Tracked, ignore_rules, ignored_at, tracked_in
 from stack.project_files.use_index import upwards
 from stack.project_files.uses import uses_in
@@ -60,6 +60,8 @@ def project_disk(loaded: Loaded) -> Iterator[ProjectDisk]:
 
 class ProjectDisk:
     """The files of the project in `directory`, by default on this machine."""
+
+    stand_in = staticmethod(stand_in)
 
     def __init__(
         self,

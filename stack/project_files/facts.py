@@ -12,6 +12,7 @@ import msgspec
 
 from stack.engine.payloads import Json, Named, Service, Task
 from stack.engine_api.host_paths import PATH_LABEL, held_paths_in, normal_path
+from stack.engine_api.packs import PACKS_LABEL
 from stack.engine_api.path_records import Content, PathRecord
 from stack.engine_api.project_files import TARGETS
 from stack.engine_api.rollout_rules import UPDATING
@@ -97,10 +98,15 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     homes: Mapping[str, Node] = {}  # of volumes by name, and of the stack's paths on hosts
     node_names: Mapping[str, str] = {}  # by ID, of the nodes that have data
     secrets: Mapping[str, Named] = {}  # by name; only if a service fills a volume
-    without_packs: frozenset[str] = frozenset()  # secrets whose blobs the managers have lost
-    stored_blobs: frozenset[str] = frozenset()  # the digests of those of the other running secrets
     written: frozenset[str] = frozenset()  # the paths on any node to which any stack has written
     others_data: tuple[PathRecord, ...] = ()  # the paths of other projects that have data on a node
+
+    @property
+    def manifests(self) -> dict[str, str]:
+        """The digests of the manifests of packs, by the running secrets that name them."""
+        running = {fill.secret for fill in self.fills} & self.secrets.keys()
+        labels = {name: self.secrets[name]["Spec"].get("Labels") or {} for name in sorted(running)}
+        return {name: one[PACKS_LABEL] for name, one in labels.items() if PACKS_LABEL in one}
 
 
 def facts_of(

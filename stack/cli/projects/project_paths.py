@@ -28,10 +28,9 @@ from stack.console.terminal import one_line, say
 from stack.deploy.planning.stack_reader import read_services, secrets_with_checksums
 from stack.engine.client import EngineClient
 from stack.engine.own_node import own_node
-from stack.engine.payloads import Named
+from stack.engine.payloads import Json
 from stack.engine_api.file_comparison import COMPARE_TIMEOUT_S, Comparison
 from stack.engine_api.host_paths import is_within, may_hold_data
-from stack.engine_api.packs import PACKS_LABEL
 from stack.engine_api.project_files import pack_archive
 from stack.errors import ComposeError, EngineError, NotFound
 from stack.project_files.cluster import Answer, NodeAway, Question
@@ -46,7 +45,7 @@ from stack.project_files.uses import uses_in
 from stack.translate.object_names import scoped, stack_label
 from stack.translate.stack_spec import PathTable, StackSpec, TakeOver
 lazy from stack.check.kept_storage import suits
-lazy from stack.features.registry.packs import blobs_of, send_packs  # few deployments need it
+lazy from stack.features.registry.packs import blobs_of, manifest_reads, send_packs  # few need it
 
 _NODE_AWAY = 503
 _MAX_ASKED_PATHS = 100
@@ -69,9 +68,8 @@ def stack_with_paths(
     _report(layout, strict=strict)
     send = None
     if layout.packs:
-        send = functools.partial(
-            send_packs, client, compose.name, layout.packs, stored=layout.facts.stored_blobs
-        )
+        stored = {blob for blobs in layout.cluster.stored_blobs().values() for blob in blobs}
+        send = functools.partial(send_packs, client, compose.name, layout.packs, stored=stored)
     return replace(
         translated(replace(loaded, compose=compose)),
         created_paths=frozenset(layout.created),
@@ -89,7 +87,10 @@ def laid_out(
 ) -> Layout:
     """Decide what the paths of a project become in a deployment to this cluster."""
     facts = _facts(client, loaded.compose.name)
-    cluster = _Cluster(client, loaded.compose, is_remote=is_remote)
+    manifests = sorted(set(facts.manifests.values()))
+    if manifests:  # they share the round trip of the comparisons
+        client.read_ahead(*manifest_reads(client, manifests))
+    cluster = _Cluster(client, loaded.compose, manifests, is_remote=is_remote)
     with project_disk(loaded) as disk:
         layout = Layout(
             loaded.compose,
@@ -195,7 +196,7 @@ def _writable_paths(compose: Compose) -> list[str]:
     return list(dict.fromkeys(plain))[:_MAX_ASKED_PATHS]
 
 
-def _secrets_with_names(client: EngineClient, stack: str) -> list[Named]:
+def _secrets_with_names(client: EngineClient, stack: str) -> list[Json]:
     """List a stack's secrets; those that hold read-only paths have the names of their files."""
     query = {"filters": {"label": {stack_label(stack): True}}, "files": 1}
     return list(client.request("GET", "/secrets", query))
@@ -213,25 +214,18 @@ def _facts(client: EngineClient, stack: str) -> Facts:
     if not any(one.secret for one in facts.fills):
         return facts
     secrets = secrets_with_checksums(client, stack)
-    by_name = {one["Spec"]["Name"]: one for one in secrets}
-    running = {one.secret for one in facts.fills} & by_name.keys()
-    labels = {name: by_name[name]["Spec"]["Labels"] for name in running}
-    manifests = {name: one[PACKS_LABEL] for name, one in labels.items() if PACKS_LABEL in one}
-    blobs = blobs_of(client, manifests.values()) if manifests else {}
-    return replace(
-        facts,
-        secrets=by_name,
-        without_packs=frozenset(name for name, digest in manifests.items() if digest not in blobs),
-        stored_blobs=frozenset().union(*blobs.values()),
-    )
+    return replace(facts, secrets={one["Spec"]["Name"]: one for one in secrets})
 
 
 class _Cluster:
     """Asks the managers; the methods are described in `stack.project_files.cluster.Cluster`."""
 
-    def __init__(self, client: EngineClient, compose: Compose, *, is_remote: bool) -> None:
+    def __init__(
+        self, client: EngineClient, compose: Compose, manifests: Collection[str], *, is_remote: bool
+    ) -> None:
         self._client = client
         self._compose = compose
+        self._manifests = manifests
         self._is_not_a_node = is_remote  # a machine that is no node asks only once
         self._own_nodes: dict[str, Node | str] = {}
         self._inspect = functools.cache(client.node)
@@ -270,6 +264,13 @@ class _Cluster:
         if not suits(constraints, inspected):
             return f"constraints keep its services away from {node.name}"
         return ""
+
+    def stored_blobs(self) -> Mapping[str, Collection[str]]:
+        return self._blobs
+
+    @functools.cached_property
+    def _blobs(self) -> Mapping[str, Collection[str]]:
+        return blobs_of(self._client, self._manifests) if self._manifests else {}
 
     def sent_files(self, path: str) -> Collection[str]:
         return {name for files in self._archived_files for name in files.get(path, ())}

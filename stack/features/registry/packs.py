@@ -79,14 +79,18 @@ def send_packs(
         raise
 
 
-def blobs_of(client: EngineClient, manifests: Iterable[str]) -> dict[str, list[str]]:
+def manifest_reads(client: EngineClient, manifests: Iterable[str]) -> list[Callable[[], object]]:
+    """Return the reads of `blobs_of`, for `EngineClient.reading_ahead`."""
+    return [partial(_listed_in, client, digest) for digest in manifests]
+
+
+def blobs_of(client: EngineClient, manifests: Collection[str]) -> dict[str, list[str]]:
     """Return the digests of the blobs of some manifests, with their own, in one round trip.
 
     A manifest that the managers lack is left out, as after a restore from a backup without images.
     """
-    reads = {digest: partial(_listed_in, client, digest) for digest in manifests}
-    with client.reading_ahead(*reads.values()):
-        listed = {digest: read() for digest, read in reads.items()}
+    with client.reading_ahead(*manifest_reads(client, manifests)):
+        listed = {digest: _listed_in(client, digest) for digest in manifests}
     return {digest: blobs for digest, blobs in listed.items() if blobs is not None}
 
 
