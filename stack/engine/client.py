@@ -17,8 +17,9 @@ from typing import Any, Final
 from urllib.parse import quote
 lazy import base64
 
-from stack.engine.connection import Connection, error_of
+from stack.engine.connection import Connection
 from stack.engine.endpoint import GET_A_CLUSTER
+from stack.engine.messages import error_of
 from stack.engine.payloads import FileKind, Json, Named, Network, Node, Service, Task
 from stack.engine_api import well_known
 from stack.engine_api.docker_phrases import PAGE_NOT_FOUND

@@ -6,13 +6,9 @@ of a second.
 
 Reads, and writes that say so, are repeated when an election cuts them off (`Connection.repeated`).
 Requests that do not depend on each other share a round trip (`Connection.reading_ahead`).
-
-This module matches text of Docker Swarm.
 """
 
-import json
 import os
-import re
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -22,7 +18,7 @@ from http import HTTPStatus
 from socket import socket
 from threading import RLock
 from typing import Any, Self
-from urllib.parse import quote, urlencode
+from urllib.parse import urlencode
 lazy import copy
 
 from stack.engine.early_responses import Answer, EarlyResponses, Request
@@ -34,26 +30,22 @@ from stack.engine.endpoint import (
     find_endpoint,
 )
 from stack.engine.http_connection import HttpError, Message, Response, exchange, exchange_all
+from stack.engine.messages import decoded_body, encoded_body, error_of, request_target
 from stack.engine.transport import TIMEOUT_S, open_socket
-from stack.engine_api.docker_phrases import OUT_OF_SEQUENCE, PAGE_NOT_FOUND
-from stack.engine_api.losses import NO_CONSENT, loss_from
+from stack.engine_api.losses import NO_CONSENT
 from stack.engine_api.releases import BY_WAY_OF_OLDEST, RELEASE_HEADER, is_too_old, too_old
 from stack.errors import (
-    Conflict,
     CutOff,
     EngineError,
     EngineUnreachable,
     LateResponse,
     NotFound,
-    OutOfSequence,
     ServerTooOld,
     StackError,
-    Unaccepted,
     Unavailable,
     reason_of,
 )
 lazy from stack.engine.raw_stream import RawStream, open_stream  # few commands need it
-lazy from stack.engine_api.error_codes import ErrorCode
 
 NEWEST_API = (1, 50)
 
@@ -68,28 +60,7 @@ OUTAGE_S = TIMEOUT_S
 
 _REPEAT_AFTER_S = 0.25  # a fraction of an election
 
-_MAX_ERROR_TEXT = 300  # characters of a response that is not an API error
-_ERRORS: Mapping[int, type[EngineError]] = {
-    HTTPStatus.NOT_FOUND: NotFound,
-    HTTPStatus.CONFLICT: Conflict,
-    HTTPStatus.SERVICE_UNAVAILABLE: Unavailable,
-}
-_BYTES = "application/octet-stream"
 _MONTHS = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
-
-_COMMANDS = {
-    "swarm init": "cluster init",
-    "swarm join": "cluster join",
-    "swarm leave": "cluster leave",
-    "swarm join-token": "cluster token",
-    "swarm unlock": "cluster unlock",
-    "node ls": "node ls",
-    "node rm": "node rm",
-    "node update": "node update",
-}
-"""The commands of Docker's client that an engine's messages recommend, with ours instead."""
-_ADVICE = rf'"docker ({"|".join(_COMMANDS)})(?![\w-])'
-_GRPC_PREFIX = "(?s)^rpc error: code = .*? desc = "  # of some messages of Docker's managers
 
 
 class _Late(TimeoutError):
@@ -200,10 +171,10 @@ class Connection:
             EngineError: the server returned an error; see `stack.errors` for the subclasses.
             EngineUnreachable: there was no response.
         """
-        target = _target(path, query)
+        target = request_target(path, query)
         if method != "GET" and self.consent != NO_CONSENT:
             target += ("&" if "?" in target else "?") + urlencode(self.consent.as_query())
-        own_headers, payload = _encoded(method, body, headers)
+        own_headers, payload = encoded_body(method, body, headers)
         is_read = changes_nothing or method == "GET"
         request = Request(method, target, payload, tuple(own_headers.items()), not newest, is_read)
 
@@ -317,7 +288,7 @@ class Connection:
                 (answer,) = self._exchange([request], self._prefix)
         if answer.status >= HTTPStatus.BAD_REQUEST:
             raise error_of(answer.status, answer.data)
-        return _decode(answer.content_type, answer.data)
+        return decoded_body(answer.content_type, answer.data)
 
     def stream(
         self,
@@ -355,7 +326,7 @@ class Connection:
         A read borrows the open socket, as a new one costs round trips, and with SSH a process on
         the server. Requests open another socket until the body has been read to its end.
         """
-        target = _target(path, query)
+        target = request_target(path, query)
         self.forget_reads()  # time passes, and the request may be a change
         try:
             opened, response = self._open_response(method, target, headers)
@@ -373,7 +344,7 @@ class Connection:
         self, method: str, target: str, headers: Mapping[str, str] | None
     ) -> tuple[socket, Response]:
         version = self._version()
-        own_headers, _ = _encoded(method, None, headers)
+        own_headers, _ = encoded_body(method, None, headers)
         all_headers = self._all_headers(own_headers)
         borrowed = self.take_socket() if method in {"GET", "HEAD"} else None
         opened = borrowed or open_socket(self.endpoint)
@@ -431,14 +402,14 @@ class Connection:
         `takes_socket` in place of a new connection, except with TLS, which a `RawStream` has to
         begin itself. The rest is as for `request`.
         """
-        own_headers, payload = _encoded(method, body)
+        own_headers, payload = encoded_body(method, body)
         headers = self._all_headers(own_headers)
         self.forget_reads()  # time passes, and the request may be a change
         if upgrade:
             headers.update({"Connection": "Upgrade", "Upgrade": upgrade})
         if chunks is not None:
             headers["Content-Type"] = "application/x-tar"
-        target = f"{self._version()}{_target(path, query)}"
+        target = f"{self._version()}{request_target(path, query)}"
         try:
             taken = self.take_socket() if takes_socket and not self.endpoint.tls else None
             stream = open_stream(self.endpoint) if taken is None else RawStream(taken)
@@ -616,22 +587,6 @@ class Connection:
         return EngineUnreachable(f"cannot connect to {endpoint.url}: {reason} ({hint})")
 
 
-def _encoded(
-    method: str, body: object, more_headers: Mapping[str, str] | None = None
-) -> tuple[dict[str, str], bytes | None]:
-    """Return the headers that belong to one request, and its body as it is sent."""
-    headers = dict(more_headers or {})
-    if isinstance(body, bytes):
-        headers["Content-Type"] = _BYTES
-        return headers, body
-    if body is not None:
-        headers["Content-Type"] = "application/json"
-        return headers, json.dumps(body).encode()
-    if method == "POST":
-        headers["Content-Length"] = "0"
-    return headers, None
-
-
 def _unix_time(date: str) -> float:
     """Convert a Date header, such as "Sun, 06 Nov 1994 08:49:37 GMT", or raise `ValueError`.
 
@@ -642,29 +597,6 @@ def _unix_time(date: str) -> float:
     return datetime.fromisoformat(f"{year}-{month_number:02}-{day}T{clock}Z").timestamp()
 
 
-def _target(path: str, query: Mapping[str, object] | None) -> str:
-    """Return a path with its query.
-
-    Raises:
-        NotFound: a name in the path is empty. The server would take that for another route.
-    """
-    if "" in path.partition("?")[0].split("/")[1:]:
-        raise NotFound(
-            HTTPStatus.NOT_FOUND,
-            "a name is empty: check the command's arguments for a variable that is not set",
-        )
-    return path + _query_string(query)
-
-
-def _query_string(query: Mapping[str, object] | None) -> str:
-    texts = {
-        name: json.dumps(value) if isinstance(value, dict) else str(value)
-        for name, value in (query or {}).items()
-        if value is not None
-    }
-    return f"?{urlencode(texts, quote_via=quote)}" if texts else ""
-
-
 def _common_version(offered: str | None) -> str:
     try:
         major, minor = (int(part) for part in (offered or "").split("."))
@@ -672,39 +604,3 @@ def _common_version(offered: str | None) -> str:
         return ""
     major, minor = min((major, minor), NEWEST_API)
     return f"/v{major}.{minor}"
-
-
-def _decode(content_type: str, data: bytes) -> Any:
-    if content_type == _BYTES:
-        return data
-    if not data or not content_type.startswith("application/json"):
-        return None
-    try:
-        return json.loads(data)
-    except ValueError as error:
-        raise EngineError(HTTPStatus.OK, f"the server sent invalid JSON: {error}") from None
-
-
-def error_of(status: int, data: bytes) -> EngineError | Unaccepted:
-    """Return the error that a response reports."""
-    code: ErrorCode = ""
-    try:
-        body = json.loads(data)
-        message = body["message"]
-        code = body.get("Code", "")
-        if "Losses" in body:
-            return Unaccepted(tuple(map(loss_from, body["Losses"])))
-        if "IsCutOff" in body:
-            return CutOff(status, message)
-    except ValueError, KeyError, TypeError:
-        text = " ".join(data.decode(errors="replace").split())  # perhaps a page of a web server
-        message = text[:_MAX_ERROR_TEXT] or f"HTTP status {status}"
-    message = re.sub(_GRPC_PREFIX, "", str(message))
-    message = re.sub(_ADVICE, lambda found: f'"stack {_COMMANDS[found[1]]}', message)
-    if message == PAGE_NOT_FOUND:
-        message += ": not supported by Docker Swarm"
-    if OUT_OF_SEQUENCE in message:
-        return OutOfSequence(status, message)
-    error = _ERRORS.get(status, EngineError)(status, message)
-    error.code = code
-    return error

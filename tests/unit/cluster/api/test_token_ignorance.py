@@ -196,6 +196,7 @@ def naming_queries(ids: dict[str, str]) -> Iterator[Request]:
         yield Request("GET", path)
     for query in ("stack=vault", "stack=shop", "pushed=1"):
         yield Request("GET", f"/distribution/vault-app/json?{query}")
+        yield Request("GET", f"/stackyard/digests?images={quote('{"vault-app": false}')}&{query}")
     for query in ("whole=1", "name=shop-web", "name=vault-app", f"name=vault-app@{DIGEST}"):
         yield Request("GET", f"/stackyard/images/blobs/{DIGEST}?{query}")
     yield Request("GET", f"/stackyard/images/blobs/{DIGEST}/content?image={DIGEST}")

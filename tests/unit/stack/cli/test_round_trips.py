@@ -4,12 +4,16 @@ The commands talk to a real API server, whose cluster is in memory.
 """
 
 import json
+import threading
 from pathlib import Path
 
 import pytest
 
+from stack.deploy.lease import StackLease
+from stack.engine.client import EngineClient
 from tests.support.round_trips import RoundTrips
 from tests.unit.stack.cli.released_shop import Shop, shop
+from tests.unit.stack.engine_server import EngineServer
 
 __all__ = ["shop"]
 
@@ -36,6 +40,40 @@ def write(size: int, release: int = 1) -> None:
 def until_change(trips: list[list[str]]) -> list[list[str]]:
     (last,) = (number for number, trip in enumerate(trips) if "/shop/deploy" in trip[-1])
     return trips[: last + 1]
+
+
+async def test_the_registries_of_a_stack_are_asked_side_by_side(shop: Shop, monkeypatch):
+    write(3)
+    all_asked = threading.Barrier(3)
+    answer = EngineServer.answer
+
+    def answer_together(self, method, path, query, body):
+        if "/distribution/" in path:
+            all_asked.wait(timeout=20)
+        return answer(self, method, path, query, body)
+
+    monkeypatch.setattr(EngineServer, "answer", answer_together)
+    await shop.stack(*DEPLOY)
+    _, services = await shop.api("GET", "/services")
+    images = [service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"] for service in services]
+    assert ["@sha256:" in image for image in images] == [True] * 3
+
+
+async def test_a_change_before_the_lease_is_seen_under_it(shop: Shop, monkeypatch):
+    write(1)
+    await shop.stack(*DEPLOY)
+    write(1, release=2)
+    acquire = StackLease.acquire
+
+    def after_another_client(client, *arguments, **options):
+        with EngineClient.at(shop.host) as other:
+            other.remove_service("shop_s0")
+        return acquire(client, *arguments, **options)
+
+    monkeypatch.setattr(StackLease, "acquire", after_another_client)
+    counter = RoundTrips(monkeypatch)
+    assert "Creating service shop_s0" in await shop.stack(*DEPLOY)
+    assert until_change(counter.taken())  # once, so no outdated plan was sent
 
 
 @pytest.mark.parametrize("size", [2, 20])

@@ -7,6 +7,7 @@ import re
 import socket
 import time
 from typing import Any
+from urllib.parse import quote
 
 import aiohttp
 import pytest
@@ -18,6 +19,7 @@ from cluster.commands.access.token_quota import MOST_TASKS
 from cluster.commands.access.tokens import disable_tokens
 from cluster.model.tasks.task import TaskStatus
 from cluster.model.tasks.task_state import TaskState
+from stack.engine_api.well_known import MAX_LOOKUPS
 from tests.compat.memory_node import MemoryNode
 from tests.support.all_routes import ROUTES
 from tests.support.manual_clock import ManualClock
@@ -193,6 +195,24 @@ async def test_a_token_cannot_make_a_manager_call_its_own_ports(
     assert (await api("GET", f"/distribution/{host}/other/json"))[0] == 200
     assert engine_paths[-1].endswith(f"/distribution/{host}/other/json")
     listener.close()
+
+
+async def test_each_image_of_a_joint_lookup_has_the_limits_of_a_single_one(
+    api: Client, engine_paths: list[str]
+) -> None:
+    async def look_up(*images: str, stack: str = "shop") -> tuple[int, Any]:
+        names = quote(json.dumps(dict.fromkeys(images, False)))
+        return await api("GET", f"/stackyard/digests?images={names}&stack={stack}")
+
+    api.token = await api.create_token()
+    wanted = {"a/b:1": 200, "127.0.0.1:1/x": 403, "a/../../containers/b": 400, "a?b": 400}
+    _, shown = await look_up(*wanted)
+    assert {image: shown[image]["Status"] for image in shown} == wanted
+    _, shown = await look_up("a/c:1", stack="other")
+    assert shown["a/c:1"]["Status"] == 403
+    asked = [path.partition("/distribution/")[2] for path in engine_paths if "/distrib" in path]
+    assert asked == ["a/b:1/json"]
+    assert (await look_up(*(f"a{number}" for number in range(MAX_LOOKUPS + 1))))[0] == 400
 
 
 async def test_failed_attempts_are_logged_with_their_origin_and_slowed_down(
