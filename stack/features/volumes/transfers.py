@@ -89,7 +89,11 @@ def move(client: EngineClient, name: str, node: str, *, no_mirror: bool, yes: bo
         confirm(f"Move volume {name} to {node} anyway?", yes=False)
     stopped = StoppedServices(client)
     _move_under_any_leader(client, name, node, no_mirror=no_mirror)
-    stopped.wait_for_users([name])
+    try:
+        stopped.wait_for_users([name])
+    except KeyboardInterrupt:
+        say(f"{name}: too late to cancel: it is done", err=True)
+        raise
 
 
 def is_path(name: str) -> bool:
