@@ -274,7 +274,8 @@ class Connection:
         """Send a `request` once, unless its response is there."""
         if request.is_versioned:
             self._version()
-        if self._prefix and (due := self._early.take_due(request)):
+        due = self._early.take_due(request) if self._prefix else []
+        if due:
             self._keep(due, self._prefix)
         return self._result(request)
 

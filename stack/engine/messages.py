@@ -86,6 +86,7 @@ def encoded_body(
 
 
 def decoded_body(content_type: str, data: bytes) -> Any:
+    """Return the decoded JSON of a response, its bytes if it is binary, or else None."""
     if content_type == _BYTES:
         return data
     if not data or not content_type.startswith("application/json"):

@@ -386,6 +386,7 @@ OWN_OPERATIONS: dict[str, str] = {
     "POST /stackyard/elsewhere/save": _ELSEWHERE,
     "GET /stackyard/networks/{id}/counters": "e2e/networks/test_doctor.py::test_counters_of_a_network_come_from_all_its_nodes",
     "GET /stackyard/images": _IMAGES,
+    "GET /stackyard/digests": "unit/stack/cli/test_round_trips.py::test_the_registries_of_a_stack_are_asked_side_by_side",
     "GET /stackyard/images/nodes": "unit/cluster/features/registry/test_routes.py::test_only_used_images_survive_a_prune",
     "POST /stackyard/images/built": "e2e/images/test_cleanup.py::test_a_node_removes_its_old_builds_and_their_cache_but_not_a_users",
     "POST /stackyard/images/push": _IMAGES,
