@@ -34,22 +34,32 @@ def test_a_file_that_is_deployed_first_and_committed_later_blocks_no_edit(
     assert shop.files(APP) == {"main.py": "2", "db.py": "2", "db.sqlite3": "rows"}
 
 
-def test_all_volumes_are_compared_in_one_round_trip(
-    shop: Shop, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("size", [1, 3])
+def test_round_trips_do_not_grow_with_the_mounted_paths(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch, size: int
 ) -> None:
     def noting(client: Connection, requests: list[Request], prefix: str) -> object:
-        compared.append(sum("/compare" in request.target for request in requests))
+        trips.append(" ".join(request.target for request in requests))
         return exchange(client, requests, prefix)
 
-    shop.write({"a/main.py": "1", "b/main.py": "1", "c/main.py": "1"})
-    shop.deploy(web=["./a:/a", "./b:/b"], other=["./c:/c"])
-    shop.write({"a/main.py": "2", "b/main.py": "2", "c/main.py": "2"})
-    compared: list[int] = []
+    def write(text: str) -> None:
+        shop.write({f"{path}{n}/main.py": text for path in ("app", "conf") for n in range(size)})
+
+    write("1")
+    shop.commit(".")
+    shop.deploy(**{f"web{n}": [f"./app{n}:/app", f"./conf{n}:/conf:ro"] for n in range(size)})
+    shop.container_writes("shop_dir-app0", {"log": "line"})
+    trips: list[str] = []
     exchange = Connection._exchange
     monkeypatch.setattr(Connection, "_exchange", noting)
-    shop.deploy()
-    assert list(filter(None, compared)) == [3]
-    assert shop.files("shop_dir-c") == {"main.py": "2"}
+    shop.deploy("--detach")
+    assert len(trips) <= 5, trips
+    trips.clear()
+    write("2")
+    shop.deploy("--no-backup")
+    assert [trip.count("/compare") for trip in trips if "/compare" in trip] == [size]
+    assert not any("/shop/deploy" in trip for trip in trips[8:]), trips
+    assert shop.files("shop_dir-app0") == {"main.py": "2", "log": "line"}
 
 
 def test_the_diff_names_a_large_path_without_packing_it(
