@@ -5,7 +5,7 @@ import random
 import shutil
 from pathlib import Path
 
-from tools.bench.wide.scene import DEPLOY, DOCKER_DEPLOY, Case, Scene
+from tools.bench.wide.scene import DEPLOY, DOCKER_DEPLOY, UNWATCHED, Case, Scene
 from tools.bench.wide.site import MANAGER, SWARM, Site
 
 MEAN_FILE_BYTES = 3000
@@ -63,7 +63,7 @@ class Directory(FilesScene):
         self.write_files(self.directory(is_peer=is_peer) / "public", self.files)
         if is_peer:
             self.far.mkdir()
-        service = {"image": self.site.image, "volumes": ["./public:/srv:ro"]}
+        service = {"image": self.site.image, "volumes": ["./public:/srv:ro"], "deploy": UNWATCHED}
         self.write_compose_file({"services": {"app": service}}, is_peer=is_peer)
         self.run_with_each_access(_RSYNC if is_peer else DEPLOY, is_peer=is_peer)
 

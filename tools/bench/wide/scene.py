@@ -19,7 +19,8 @@ from tools.lab.distant_hosts import Meter
 from tools.lab.engine import call
 
 DEPLOY = "stack deploy --stable 0"
-"""Waits until the tasks run, and does not watch them for five seconds more."""
+UNWATCHED = {"update_config": {"monitor": "1ms"}}
+"""With both, a release ends when its tasks run. By default it watches them for five seconds more."""
 
 DOCKER_DEPLOY = "docker stack deploy --detach=true -c compose.yaml $STACK"
 

@@ -4,7 +4,7 @@ import random
 from typing import Any
 
 from tools.bench.wide.first_page import open_first_page
-from tools.bench.wide.scene import DEPLOY, DOCKER_DEPLOY, Case, Scene
+from tools.bench.wide.scene import DEPLOY, DOCKER_DEPLOY, UNWATCHED, Case, Scene
 from tools.bench.wide.site import Client, Sample, Site
 from tools.lab.distant_hosts import Meter
 
@@ -126,7 +126,7 @@ class RunningApplication(Scene):
             line = f"GET /{self.word()}/{self.word()} 200"
             script = f"for n in `seq {LOG_LINES}`; do echo {line} $$n; done"
             command = ["sh", "-c", f"{script}; trap 'exit 0' TERM; sleep 100000 & wait"]
-            self._services[name] = {"image": site.image, "command": command}
+            self._services[name] = {"image": site.image, "command": command, "deploy": UNWATCHED}
 
     def set_up(self, *, is_peer: bool) -> None:
         self.change(is_peer=is_peer)
