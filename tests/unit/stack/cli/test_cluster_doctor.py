@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from stack.cli.main import run
+from tests.support.round_trips import RoundTrips
 from tests.unit.stack.engine_server import EngineServer, serving
 
 
@@ -35,6 +36,13 @@ def test_no_problems_have_exit_code_0(engine: Any, capsys: Any) -> None:
     assert capsys.readouterr().out == "No problems found.\n"
     assert run(["-H", host, "cluster", "doctor", "--json"]) == 0
     assert capsys.readouterr().out == "[]\n"
+
+
+def test_the_summary_of_encryption_takes_one_round_trip(engine: Any, monkeypatch: Any) -> None:
+    _, host = engine
+    trips = RoundTrips(monkeypatch)
+    assert run(["-H", host, "cluster", "doctor"]) == 0
+    assert len(trips.taken()[-1]) == 3
 
 
 def test_warnings_are_shown_and_have_exit_code_0(engine: Any, capsys: Any) -> None:
