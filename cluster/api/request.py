@@ -87,7 +87,7 @@ class ApiRequest:
             self._body = await self._whole_body()
         elif self._body is None:
             assert self.memory is not None
-            size = self.http.content_length
+            size = self.http.content_length if self.http.body_exists else 0
             size = MAX_BODY_BYTES if size is None else min(size, MAX_BODY_BYTES)
             await self.memory.take(size * (JSON_COPIES if is_json else 1))
             late = "the request's body arrives too slowly: try again"
