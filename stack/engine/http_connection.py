@@ -4,6 +4,7 @@ h11 writes and reads the messages. It does no I/O, so a connection may be a sock
 the pipes of ssh. `stack.engine.http_server` has the other side.
 """
 
+import math
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from socket import socket
@@ -98,24 +99,24 @@ def exchange_all(opened: Stream, messages: Iterable[Message]) -> Iterator[tuple[
 def _batches(messages: Iterable[Message]) -> Iterator[tuple[list[h11.Connection], bytes]]:
     """Encode requests, and group them so that sending a group cannot wait for its responses.
 
-    The response to an upload of bytes is a short receipt, so any request may follow uploads, and
-    the uploads at the beginning of a group take none of its room.
+    Only what follows a request with a long response can be held up. The response to an upload of
+    bytes is a short receipt.
     """
     protocols: list[h11.Connection] = []
     batch = b""
-    counted_bytes = 0  # from the first request on that is no upload
+    max_bytes = math.inf
     for message in messages:
         protocol = h11.Connection(h11.CLIENT, MAX_HEAD_BYTES)
         data = _encoded(protocol, message)
-        if counted_bytes and counted_bytes + len(data) > _MAX_UNANSWERED_BYTES:
+        if len(batch) + len(data) > max_bytes:
             yield protocols, batch
             protocols = []
             batch = b""
-            counted_bytes = 0
+            max_bytes = math.inf
         protocols.append(protocol)
         batch += data
-        if counted_bytes or message.headers.get("Content-Type") != "application/octet-stream":
-            counted_bytes += len(data)
+        if message.headers.get("Content-Type") != "application/octet-stream":
+            max_bytes = min(max_bytes, len(batch) + _MAX_UNANSWERED_BYTES)
     yield protocols, batch
 
 

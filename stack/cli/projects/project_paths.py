@@ -88,8 +88,6 @@ def laid_out(
     """Decide what the paths of a project become in a deployment to this cluster."""
     facts = _facts(client, loaded.compose.name)
     manifests = sorted(set(facts.manifests.values()))
-    if manifests:  # they share the round trip of the comparisons
-        client.read_ahead(*manifest_reads(client, manifests))
     cluster = _Cluster(client, loaded.compose, manifests, is_remote=is_remote)
     with project_disk(loaded) as disk:
         layout = Layout(
@@ -295,6 +293,8 @@ class _Cluster:
         client.timeout_s = usual_s + COMPARE_TIMEOUT_S  # the manager gives up on the node first
         try:
             with client.reading_ahead(*calls):
+                if self._manifests:  # last, as nothing long can follow them in one round trip
+                    client.read_ahead(*manifest_reads(client, self._manifests))
                 return list(map(self._answer, calls))
         finally:
             client.timeout_s = usual_s

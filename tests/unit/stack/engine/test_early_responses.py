@@ -80,6 +80,9 @@ def test_large_uploads_do_not_wait_for_each_other():
     messages = [one._replace(headers={**one.headers, "Host": "h"}) for one in (upload, read)]
     batches = http_connection._batches([messages[0], *messages, messages[1], *messages])
     assert [len(protocols) for protocols, _ in batches] == [4, 2]
+    question = messages[0]._replace(headers={"Host": "h"})
+    batches = http_connection._batches([question, messages[1], question])
+    assert [len(protocols) for protocols, _ in batches] == [2, 1]
 
 
 def test_a_server_of_an_older_version_gets_the_reads_again_together(client, server, trips):
