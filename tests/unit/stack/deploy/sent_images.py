@@ -1,12 +1,17 @@
-"""Records what a push sends to the cluster."""
+"""Pushes as an engine does, and records what a push sends to the cluster."""
 
+import base64
 import hashlib
+import http.client
+import json
+from contextlib import closing
 from pathlib import Path
-from typing import BinaryIO
+from typing import Any, BinaryIO
 
 import pytest
 
 from stack.errors import StackError
+from stack.features.registry.relay import PushRegistry
 
 
 @pytest.fixture(autouse=True)
@@ -34,3 +39,22 @@ class Sent:
             raise self.refusal
         self.blobs[digest] = content.read()
         assert len(self.blobs[digest]) == size
+
+
+class Engine:
+    """The requests of an engine that pushes."""
+
+    def __init__(self, registry: PushRegistry, *, with_login: bool = True) -> None:
+        login = json.loads(base64.urlsafe_b64decode(registry.login))
+        pair = base64.b64encode(f"{login['username']}:{login['password']}".encode()).decode()
+        self._headers = {"Authorization": f"Basic {pair}"} if with_login else {}
+        self._address = registry.address
+
+    def __call__(
+        self, method: str, path: str, body: Any = None
+    ) -> tuple[int, http.client.HTTPMessage]:
+        with closing(http.client.HTTPConnection(self._address, timeout=60)) as connection:
+            connection.request(method, path, body, self._headers)
+            response = connection.getresponse()
+            response.read()
+            return response.status, response.headers

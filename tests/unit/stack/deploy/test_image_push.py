@@ -1,12 +1,8 @@
 """The local registry to which an engine pushes, and the upload to the cluster."""
 
-import base64
-import http.client
 import io
-import json
 import socket
 from collections.abc import Iterator
-from contextlib import closing
 from types import SimpleNamespace
 from typing import Any
 from urllib.parse import parse_qsl
@@ -20,7 +16,7 @@ from stack.errors import EngineError, EngineUnreachable, StackError
 from stack.features.registry.blob_sender import CHUNK_BYTES, BlobSender
 from stack.features.registry.push import push_images
 from stack.features.registry.relay import PushRegistry
-from tests.unit.stack.deploy.sent_images import Sent, digest_of, own_cache
+from tests.unit.stack.deploy.sent_images import Engine, Sent, digest_of, own_cache
 
 __all__ = ["own_cache"]
 
@@ -34,25 +30,6 @@ def target() -> Sent:
 def registry(target: Sent) -> Iterator[PushRegistry]:
     with PushRegistry(target) as opened:
         yield opened
-
-
-class Engine:
-    """The requests of an engine that pushes."""
-
-    def __init__(self, registry: PushRegistry, *, with_login: bool = True) -> None:
-        login = json.loads(base64.urlsafe_b64decode(registry.login))
-        pair = base64.b64encode(f"{login['username']}:{login['password']}".encode()).decode()
-        self._headers = {"Authorization": f"Basic {pair}"} if with_login else {}
-        self._address = registry.address
-
-    def __call__(
-        self, method: str, path: str, body: Any = None
-    ) -> tuple[int, http.client.HTTPMessage]:
-        with closing(http.client.HTTPConnection(self._address, timeout=60)) as connection:
-            connection.request(method, path, body, self._headers)
-            response = connection.getresponse()
-            response.read()
-            return response.status, response.headers
 
 
 def test_a_layer_can_be_pushed_in_chunks_or_at_once(registry: PushRegistry, target: Sent) -> None:

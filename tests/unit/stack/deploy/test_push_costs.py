@@ -19,8 +19,7 @@ from tests.support.round_trips import RoundTrips
 from tests.unit.cluster.features.registry.image_pipeline import Pipeline, pipeline
 from tests.unit.cluster.features.registry.images import digest_of, image
 from tests.unit.stack.cli.image_cluster import Cluster, cluster
-from tests.unit.stack.deploy.sent_images import own_cache
-from tests.unit.stack.deploy.test_image_push import Engine
+from tests.unit.stack.deploy.sent_images import Engine, own_cache
 
 __all__ = ["cluster", "own_cache", "pipeline"]
 
