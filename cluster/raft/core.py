@@ -161,6 +161,13 @@ class RaftCore:
         return self._state.transferee
 
     @property
+    def is_election_due(self) -> bool:
+        """Whether this member has a leader whose time is up, so that the next tick campaigns."""
+        state = self._state
+        is_following = state.role is Role.FOLLOWER and state.leader != 0
+        return is_following and state.election_elapsed >= state.election_timeout
+
+    @property
     def may_read(self) -> bool:
         """Whether this leader has committed an entry of its term (thesis, 6.4, step 1).
 

@@ -141,7 +141,6 @@ class Driver:
         # These reports of the transport go straight to the core, as they need not wake `run`.
         self.report_transit = core.report_transit
         self.report_unreachable = core.report_unreachable
-        self.report_refused = core.report_refused
         self._core = core
         self._storage = storage
         self._peers = peers
@@ -417,6 +416,13 @@ class Driver:
         """Report how the transfer of a snapshot ended."""
         self._core.report_snapshot(peer, delivered=delivered)
         self._wake.set()
+
+    def report_refused(self, peer: int) -> None:
+        """Report that a member refuses connections; if it is the leader, it is replaced sooner."""
+        self._core.report_refused(peer)
+        # A quiet follower has ticked just before its probe, and would wait for a whole tick.
+        if self._core.is_election_due and self.is_quiet and not self._is_stopped:
+            self._tick(1)
 
     def report_silence(self, peer: int, seconds: float) -> None:
         """Report how long the link to a member may be silent although it works."""

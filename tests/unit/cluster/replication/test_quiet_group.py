@@ -10,9 +10,11 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.raft.messages import Heartbeat
+from cluster.raft.ready import Role
 from cluster.replication import repeats
 from cluster.replication.driver import Driver, DriverOptions
 from cluster.replication.repeats import RepeatReceiver, RepeatSender
+from cluster.replication.tick_timer import QUIET_FOLLOWER_TICKS
 from cluster.rpc import methods
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import Empty, TakeOverRequest
@@ -88,6 +90,16 @@ async def test_a_quiet_leader_that_falls_silent_is_replaced(group):
     group.cut_off.add(group.id_of(old))
     assert await group.leader() is not old
     await until(lambda: not old.is_leader)
+
+
+async def test_a_quiet_follower_campaigns_at_once_if_its_silent_leader_refuses(group):
+    follower, heartbeat = await follower_and_heartbeat(group)
+    follower.step(heartbeat)
+    follower.report_refused(heartbeat.sender)
+    assert follower.soft.role is Role.FOLLOWER
+    follower._tick(QUIET_FOLLOWER_TICKS)
+    follower.report_refused(heartbeat.sender)
+    assert follower.soft.role is Role.PRE_CANDIDATE
 
 
 async def test_a_key_stands_for_one_heartbeat_until_the_state_changes(group):
