@@ -41,6 +41,7 @@ from stack.deploy.data.path_table import (
 from stack.deploy.data.volume_backups import (
     back_up,
     default_volumes,
+    may_change_data,
     noting_way_back_with_data,
     volumes_at_risk,
 )
@@ -63,7 +64,7 @@ from stack.deploy.planning.stack_reader import adopt, first_reads, read_stack, s
 from stack.deploy.poller import Poller
 from stack.deploy.project_losses import project_losses
 from stack.deploy.stopping.removal import Removal
-from stack.deploy.trial import announce_comparison, pruning_warnings, try_steps
+from stack.deploy.trial import announce_comparison, pruning_warnings, trial_request, try_steps
 from stack.deploy.waiting.converge import Mark, converge, mark_now, nanoseconds
 from stack.deploy.waiting.failure_details import failure_events
 from stack.deploy.waiting.proxy_delivery import specs_of, wait_for_routes
@@ -71,6 +72,7 @@ from stack.deploy.waiting.rollout import RolloutWatch
 from stack.deploy.waiting.way_back import add_way_back
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
+from stack.engine_api.deployment_inputs import DeploymentInputs
 from stack.engine_api.losses import NO_CONSENT
 from stack.engine_api.rollout_rules import AS_ROLLED_BACK, PRUNED, UNDECIDED
 from stack.errors import (
@@ -166,6 +168,7 @@ class Deployment:
         self._is_watched = False  # by the leader, which then prunes once the rest has succeeded
         self._mark: Mark | None = None  # from before the changes
         self._service_ids: Collection[str] = ()  # of the described services, once they are applied
+        self._former_inputs: DeploymentInputs | None = None  # as of the last comparison
         self._has_backup = False  # of the data that the steps may change
 
     def run(self) -> None:
@@ -180,22 +183,23 @@ class Deployment:
 
     def _run(self) -> None:
         found = self._compare_and_judge()
+        has_other_work = self._logins() or self._options.renew or self._options.data_from
+        has_work = has_other_work or not self._is_unchanged(found)
+        if has_work:  # a manager that cannot judge fails here
+            self._mark = mark_now(self._client, _ids_of(found.observed))
         self._store(found)
         accepted = dict.fromkeys(loss.text for loss in self._described.losses)
         for message in (*accepted, *found.observed.unchangeable):
             self._notify(WarningEvent(message=message))
-        has_other_work = self._logins() or self._options.renew or self._options.data_from
-        if self._is_unchanged(found) and not has_other_work:
+        if not has_work:
             self._wait_for_unchanged(found, lease_token="")
             self._wait_for_routes(found)
             if self._client.consent != NO_CONSENT:  # without it, the comparison has refused them
                 self._settle_first_starts()
             return
-        # A manager that cannot judge fails here.
-        self._mark = mark_now(self._client, _ids_of(found.observed))
         if self._waiting is not None:
             pull_new_images(self._client, found.steps, self._logins(), self._waiting.timeout_s)
-        with self._lock() as lease:
+        with self._lock(found) as lease:
             self._run_under_lease(lease, found)
             self._wait_for_routes(found)
         self._settle_first_starts()
@@ -290,6 +294,9 @@ class Deployment:
     def _compare(self) -> Comparison:
         """Read the stack, pin the images in `_wanted`, check a saved plan, and compare."""
         observed = read_stack(self._client, self._described)
+        self._former_inputs = None
+        if observed.services and isinstance(self._described, ProjectStack):
+            self._former_inputs = remembered(self._client, self._described.name)
         self._wanted = self._options.images.pinned(self._described, observed)
         if self._options.plan is not None:
             check_plan(self._options.plan, self._wanted, observed)
@@ -310,25 +317,34 @@ class Deployment:
         is_same = all(step.action == "keep" for step in found.steps)
         return is_same and not has_surplus and not needs_volumes
 
-    def _lock(self) -> StackLease:
+    def _lock(self, found: Comparison) -> StackLease:
         """Acquire the stack's lease, and switch to a poller that renews it."""
-        client = self._client
-        name = self._wanted.name
-        reads = stack_reads(client, self._described)
-        reads.append(partial(client.stack, name))
-        if any(volume_mounts(self._wanted.services)):  # for the backup
-            reads += (partial(default_volumes, client, name), partial(client.hides_values, name))
-            reads.append(partial(wanted_tasks, client, name))
+        reads = stack_reads(self._client, self._described)
+        reads.append(partial(self._client.stack, self._wanted.name))
         lease = StackLease.acquire(
-            client,
-            name,
-            reads=reads,
+            self._client,
+            self._wanted.name,
+            reads=[*reads, *self._reads_for_backup(found)],
             wait_s=self._options.stack.wait_s,
             poller=self._poller,
             report=self._options.report_wait,
         )
         self._poller = lease.poller
         return lease
+
+    def _reads_for_backup(self, found: Comparison) -> list[Callable[[], object]]:
+        """Return what `_back_up` will ask if the comparison under the lease has the same result."""
+        client = self._client
+        name = self._wanted.name
+        if not may_change_data(self._wanted, found.observed, found.steps):
+            return []
+        reads: list[Callable[[], object]] = [partial(default_volumes, client, name)]
+        if any(volume_mounts(service["Spec"] for service in found.observed.services.values())):
+            steps = [*found.steps, *found.removals]
+            request = trial_request(self._wanted, steps, self._logins(), prune=self._prunes)
+            reads += (partial(client.hides_values, name), partial(wanted_tasks, client, name))
+            reads.append(partial(client.send_trial, name, request, checks_images=True))
+        return reads
 
     def _wait_for_unchanged(self, found: Comparison, lease_token: str) -> None:
         """Wait for a stack that is as described, perhaps because another client is deploying it.
@@ -473,9 +489,8 @@ class Deployment:
             about["Outgoing"] = sorted(outgoing)
         name = self._wanted.name
         if isinstance(self._described, ProjectStack):
-            former = remembered(self._client, name) if found.observed.services else None
             steps = [*found.steps, *found.removals]
-            inputs = inputs_after(self._wanted, found.observed, steps, former)
+            inputs = inputs_after(self._wanted, found.observed, steps, self._former_inputs)
             about["Inputs"] = msgspec.to_builtins(inputs)
         logins = self._logins()
         return apply(self._client, name, found.steps, self._notify, logins, about)

@@ -18,6 +18,7 @@ from stack.deploy.planning.running_compose import RunningProject, running_projec
 from stack.deploy.planning.stack_reader import read_services, read_stack, stack_reads
 from stack.deploy.project_losses import project_losses
 from stack.engine.client import EngineClient
+from stack.engine.payloads import Json
 from stack.engine_api.losses import Loss, accept_options, loss_from
 from stack.engine_api.project_files import shown_path
 from stack.engine_api.rollout_rules import RolloutFailure
@@ -178,9 +179,7 @@ def try_steps(
     if not changes:
         warnings = pruning_warnings(client, wanted, steps)
         return Verdict(warnings=warnings, losses=tuple(losses), is_tried=True)
-    first = services_to_remove_first(changes, (one for one in steps if one.action == "remove"))
-    request = {**deployment_request(changes, logins or {}), "Remove": sorted(first)}
-    request |= named_services(wanted, prune=prune)
+    request = trial_request(wanted, steps, logins or {}, prune=prune)
     answer = client.try_stack(wanted.name, request, checks_images=logins is not None)
     if answer is None:
         return Verdict(warnings=(_NOT_ASKED,), losses=tuple(losses), is_denied=True)
@@ -211,3 +210,13 @@ def try_steps(
         holders=answer.get("Holders", {}),
         is_tried=True,
     )
+
+
+def trial_request(
+    wanted: StackSpec, steps: Sequence[Step], logins: Mapping[str, str], *, prune: bool
+) -> Json:
+    """Return the request with which the managers try the steps of a plan, with its removals."""
+    changes = [step for step in steps if step.action in {"create", "update"}]
+    first = services_to_remove_first(changes, (one for one in steps if one.action == "remove"))
+    request = {**deployment_request(changes, logins), "Remove": sorted(first)}
+    return request | named_services(wanted, prune=prune)

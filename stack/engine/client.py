@@ -378,11 +378,13 @@ class EngineClient(Connection):
         Raises:
             EngineError: with `checks_images`, the deploy token may not run one of the images.
         """
-        query = {"nodes": "true"}
-        if checks_images:
-            query["images"] = "true"
         if self.hides_values(stack):
             return None
+        return self.send_trial(stack, request, checks_images=checks_images)
+
+    def send_trial(self, stack: str, request: Json, *, checks_images: bool) -> Json:
+        """Like `try_stack`, for a client that may deploy."""
+        query = {"nodes": "true", "images": "true" if checks_images else None}
         return self._of_stack("POST", stack, "/try", query, request, changes_nothing=True)
 
     def hides_values(self, stack: str) -> bool:

@@ -69,24 +69,30 @@ def default_volumes(client: EngineClient, stack: str) -> list[str]:
         return []
 
 
+def may_change_data(wanted: StackSpec, observed: ObservedStack, steps: Sequence[Step]) -> bool:
+    """Whether some steps may change data for good.
+
+    Any new image and any job may do that: a database is changed over the network, by services that
+    do not mount its volume.
+    """
+    return any(
+        _has_new_image(step) or step.name in wanted.pre_deploy or _runs_again(step, observed)
+        for step in _changed_services(steps)
+    )
+
+
 def volumes_at_risk(
     wanted: StackSpec,
     observed: ObservedStack,
     steps: Sequence[Step],
     ask_for_default: Callable[[], Sequence[str]],
 ) -> AtRisk | None:
-    """Return the volumes to back up, if the steps may change data for good.
-
-    Any new image and any job may do that: a database is changed over the network, by services that
-    do not mount its volume.
-    """
-    changes = [
-        step for step in steps if step.kind == "service" and step.action in ("create", "update")
-    ]
+    """Return the volumes to back up, if the steps `may_change_data`."""
+    if not may_change_data(wanted, observed, steps):
+        return None
+    changes = _changed_services(steps)
     renewed = [step.request for step in changes if _has_new_image(step)]
     has_pre_deploy = any(step.name in wanted.pre_deploy for step in changes)
-    if not (renewed or has_pre_deploy or any(_runs_again(step, observed) for step in changes)):
-        return None
     deployed = {name: service["Spec"] for name, service in observed.services.items()}
     specs = [*(deployed | {spec["Name"]: spec for spec in wanted.services}).values()]
     protected = _sources_with(BEFORE_DEPLOY_LABEL, specs)
@@ -255,6 +261,10 @@ def _runs_again(step: Step, observed: ObservedStack) -> bool:
     if settings != (former.get("Labels") or {}).get(EXTENSION_LABEL, "{}"):
         return True
     return task_settings(former, observed.names) != task_settings(spec, observed.names)
+
+
+def _changed_services(steps: Sequence[Step]) -> list[Step]:
+    return [one for one in steps if one.kind == "service" and one.action in ("create", "update")]
 
 
 def _has_new_image(step: Step) -> bool:

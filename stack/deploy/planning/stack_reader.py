@@ -95,9 +95,8 @@ def stack_reads(client: EngineClient, wanted: StackSpec) -> list[Callable[[], ob
         partial(read_services, client, wanted.name),
         partial(_volumes, client, wanted),
         partial(client.networks, {"label": stack_label(wanted.name)}),
+        client.networks,
     ]
-    if wanted.networks:
-        reads.append(client.networks)
     external = _used_among(wanted.external_networks, "network", wanted)
     reads += (partial(client.network, name) for name in external)
     reads += (partial(client.network, name, scope="swarm") for name in sorted(_predefined(wanted)))

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from stack.deploy import deployment
 from stack.deploy.lease import StackLease
 from stack.engine.client import EngineClient
 from tests.support.round_trips import RoundTrips
@@ -57,6 +58,19 @@ async def test_the_registries_of_a_stack_are_asked_side_by_side(shop: Shop, monk
     _, services = await shop.api("GET", "/services")
     images = [service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"] for service in services]
     assert ["@sha256:" in image for image in images] == [True] * 3
+
+
+async def test_the_trial_before_a_backup_goes_with_the_lease(shop: Shop, monkeypatch):
+    write(2)
+    await shop.stack(*DEPLOY)
+    Path("compose.yml").write_text(Path("compose.yml").read_text().replace(':1"', ':2"'))
+    monkeypatch.setattr(deployment, "default_volumes", lambda *_: ["shop_s0"])
+    monkeypatch.setattr(deployment, "back_up", lambda client, *_: client.forget_reads())
+    counter = RoundTrips(monkeypatch)
+    await shop.stack(*DEPLOY)
+    *_, with_lease, _change = until_change(counter.taken())
+    assert "/lease" in with_lease[0]
+    assert "/try?nodes=true&images=true" in with_lease[-1]
 
 
 async def test_a_change_before_the_lease_is_seen_under_it(shop: Shop, monkeypatch):
