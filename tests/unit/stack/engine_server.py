@@ -471,11 +471,12 @@ class EngineServer:
     def _fits(self, task: Json, filters: dict[str, list[str]]) -> bool:
         if "id" in filters and task["ID"] not in filters["id"]:
             return False
-        if "service" in filters and task["ServiceID"] not in filters["service"]:
+        service = self.services.get(task["ServiceID"])
+        names = {task["ServiceID"], service["Spec"]["Name"] if service else ""}
+        if "service" in filters and names.isdisjoint(filters["service"]):
             return False
         if "_up-to-date" in filters and task.get("old"):
             return False
-        service = self.services.get(task["ServiceID"])
         return "label" not in filters or (
             service is not None and _labelled(service["Spec"], filters)
         )

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from click.testing import CliRunner
@@ -100,6 +101,15 @@ def test_a_directory_or_its_contents_are_copied(far: Path) -> None:
     assert not copy("link", "web:/")
     assert (far / "etc/app/two").read_text() == (far / "etc/link/two").read_text() == "2"
     assert (far / "link").is_symlink()
+
+
+def test_a_path_that_is_no_link_is_described_once(
+    files: Files, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    stat = Mock(wraps=files.stat)
+    monkeypatch.setattr(files, "stat", stat)
+    assert not copy("directory/two", "web:/etc/app")
+    stat.assert_called_once_with("web", "/etc/app", explains=False)
 
 
 def test_the_target_of_a_link_is_replaced(far: Path) -> None:
