@@ -379,7 +379,7 @@ class Connection:
                     return
         opened.close()
 
-    def open_ahead(self) -> None:
+    def _open_ahead(self) -> None:
         """Have ssh begin to open the session for a later request, while the command goes on."""
         with self._lock, suppress(OSError):  # that request reports it
             if self._socket is None and self.endpoint.scheme == "ssh":
@@ -414,6 +414,8 @@ class Connection:
         try:
             taken = self.take_socket() if takes_socket and not self.endpoint.tls else None
             stream = open_stream(self.endpoint) if taken is None else RawStream(taken)
+            if taken is not None and upgrade:  # the socket will not return
+                self._open_ahead()
             response = exchange(stream, method, target, headers, payload, chunks)
             if response.status >= HTTPStatus.BAD_REQUEST:
                 try:

@@ -50,7 +50,6 @@ class Containers:
         response, stream = self._connection.begin(
             "POST", f"/exec/{exec_id}/start", body=body, upgrade="tcp", takes_socket=True
         )
-        self._connection.open_ahead()  # for the exit code
         return stream, response.early_data()
 
     def start_command_detached(self, exec_id: str) -> None:
