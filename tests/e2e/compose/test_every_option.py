@@ -70,7 +70,7 @@ services:
 
     assert stack("ls --all --quiet --filter name=^oth") == "other\n"
     assert stack("ls --quiet --filter name=shop") == ""
-    assert "other_web" in stack("top")
+    wait_for("a sample with the new task", lambda: "other_web" in stack("top"))
     assert stack("version --short").startswith(VERSION)
     assert json.loads(stack("version -f json"))
 
