@@ -180,8 +180,9 @@ async def move_volume(api: RequestContext, request: ApiRequest) -> web.StreamRes
 
     If ``from`` has the ID of a node, and the volume is no longer there, it stays where it is.
     """
-    state = api.store.view()
     name = request.parameter("name")
+    await api.node.leading_part(VolumeControl).until_at_home([name])
+    state = api.store.view()
     target = named_node(state, request)
     if name not in homes_of(state) and not any(node.has_volume(name) for node in state.nodes):
         raise NotFound(f"volume {name} not found")

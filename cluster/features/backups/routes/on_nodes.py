@@ -10,6 +10,7 @@ from cluster.api.routing import Routes
 from cluster.errors import NotFound, Unavailable
 from cluster.features.backups.leader.control import BackupControl
 from cluster.features.backups.leader.offsite import OffsiteBackups
+from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.routes import job_begun, record
 from cluster.locality.homes import homes_of
 from stack.engine_api.backup_policy import LONGEST_KEEP_S
@@ -61,6 +62,7 @@ async def back_up_volume(api: RequestContext, request: ApiRequest) -> web.Stream
     if "keep" in request.query:
         expected = "seconds, up to a year"
         keep_s = read_number("keep", request.query["keep"], expected, high=LONGEST_KEEP_S)
+    await api.node.leading_part(VolumeControl).until_at_home(names)
     job_id = api.node.leading_part(BackupControl).back_up(names, keep_s)
     more = {"Volumes": names}  # The client of 0.7.0 reads this.
     return await job_begun(api, job_id, names, None, more)

@@ -133,6 +133,18 @@ class VolumeControl:
         await results_of(query(node) for node in ready if not name or node.has_volume(name))
         return found
 
+    async def until_at_home(self, names: Sequence[str]) -> None:
+        """Wait a moment for volumes that their ready homes have not reported.
+
+        A deployment may end before that report.
+        """
+        state = self._store.view()
+        homes = homes_of(state)
+        for name in filter(homes.__contains__, names):
+            node = state.node(homes[name].node_id)
+            if node is not None and node.status.state == "ready" and not node.has_volume(name):
+                await self.transfers.until_reported(node, name, directory=None)
+
     async def compare(self, name: str, path: str, body: bytes) -> Comparison:
         """Pass a client's request to the node of a volume, and return what that finds."""
         node = node_to_compare(self._store.view(), name, self._clock.now())
@@ -172,6 +184,7 @@ class VolumeControl:
         If this raises an error, the archives are incomplete.
         """
         self.leading()
+        await self.until_at_home(names)
         job = self._add(_Job(job_id or self._new_id(), volumes=(), purpose=""))
         try:
             await self.transfers.save(names, options, write, job.report)
