@@ -420,8 +420,8 @@ class Driver:
     def report_refused(self, peer: int) -> None:
         """Report that a member refuses connections; if it is the leader, it is replaced sooner."""
         self._core.report_refused(peer)
-        # A quiet follower has ticked just before its probe, and would wait for a whole tick.
-        if self._core.is_election_due and self.is_quiet and not self._is_stopped:
+        # A follower that was quiet ticks just before its probe, and would wait for a whole tick.
+        if self._core.is_election_due and self._machine_of_write is None and not self._is_stopped:
             self._tick(1)
 
     def report_silence(self, peer: int, seconds: float) -> None:
