@@ -57,6 +57,7 @@ def test_some_requests_have_an_effect_although_their_method_reads() -> None:
         "GET /containers/{id}/attach/ws",
         "GET /containers/{id}/export",
         "GET /distribution/{image}/json",  # the engine calls the registry that it names
+        "GET /stackyard/digests",  # as it does for these images
         "GET /stackyard/elsewhere/generations",  # runs restic against the destination
         "GET /stackyard/volumes",  # with sizes, for which all nodes count their files
         "GET /stackyard/volumes/{name}/archive",
