@@ -48,6 +48,7 @@ from cluster.features.backups.leader.preview_data import PreviewData
 from cluster.features.backups.routes.node_loss import MeasuredUse
 from cluster.features.backups.rules.groups import with_backups
 from cluster.features.previews import leader as preview_leader
+from cluster.features.registry.storage.replication import ImageReplication
 from cluster.features.run.leader import RunLeases
 from cluster.features.volumes import steps
 from cluster.features.volumes.leader import transfers
@@ -465,6 +466,8 @@ class _Manager(MemoryNode):
         return self._cluster.leader
 
     def part(self, kind: type) -> Any:
+        if kind is ImageReplication:  # a command that may build asks about images ahead of time
+            raise NotFound("the simulation keeps no images")
         return self.leading().parts[kind]
 
     leading_part = part
