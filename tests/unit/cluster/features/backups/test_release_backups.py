@@ -119,7 +119,7 @@ async def test_a_pause_that_has_timed_out_is_not_tried_again(site: DefaultSite) 
 @pytest.mark.parametrize("is_one_service", [True, False])
 @pytest.mark.parametrize("trouble", ["is gone", "is large"])
 async def test_only_a_volume_with_before_deploy_fails_a_release(
-    lab: Lab, monkeypatch: pytest.MonkeyPatch, trouble: str, is_one_service: bool
+    lab: Lab, monkeypatch: pytest.MonkeyPatch, tmp_path, trouble: str, is_one_service: bool
 ) -> None:
     site = DefaultSite(lab)
     if is_one_service:
@@ -135,7 +135,7 @@ async def test_only_a_volume_with_before_deploy_fails_a_release(
     assert "without a backup of logs" in site.warnings[-1]
 
     earlier = pins_in(site.state)
-    shutil.rmtree(lab.a.data("data").parent)
+    lab.a.data("data").parent.rename(tmp_path / "gone")  # at once, as a run may write its mirror
     with pytest.raises(FailedPrecondition, match="the backup of volume data failed"):
         await site.back_up_for_release("data")
     assert pins_in(site.state) == earlier
