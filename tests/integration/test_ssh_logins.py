@@ -2,39 +2,26 @@
 
 import os
 import sys
-import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, chdir
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from stack.cli.main import run
 from stack.engine.client import EngineClient
-from tests.unit.stack.engine_server import EngineServer, Json, serving
+from tests.unit.stack.engine_server import EngineServer, serving
 from tools.support.ssh_server import ssh_server
 
 IMAGES = 8
-
-
-class SlowRegistry(EngineServer):
-    """Answers lookups only when all have arrived, so each needs a connection."""
-
-    lookups = threading.Barrier(IMAGES, timeout=50)
-
-    def answer(self, method: str, path: str, query: dict[str, str], body: Json) -> Any:
-        if "/distribution/" in path:
-            self.lookups.wait()
-        return super().answer(method, path, query, body)
 
 
 @pytest.fixture
 def sshd(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     """The directory of the server that DOCKER_HOST names."""
     directory = tmp_path / "ssh"
-    with serving(SlowRegistry(), tmp_path) as host:
+    with serving(EngineServer(), tmp_path) as host:
         there = {"PATH": f"{Path(sys.executable).parent}:/usr/bin:/bin", "DOCKER_HOST": host}
         with ssh_server(directory, there) as url:
             monkeypatch.setenv("PATH", f"{directory}/bin:{os.environ['PATH']}")

@@ -43,6 +43,7 @@ class _HttpProtocol(web.RequestHandler):
     def __init__(self, server: web.Server, clock: Clock, **options: Any) -> None:
         super().__init__(server, loop=asyncio.get_running_loop(), **options)
         self._clock = clock
+        self._has_had_body = False
 
     def add_headers(self, response: web.StreamResponse) -> None:
         response.headers["Date"] = formatdate(self._clock.now() // SECOND_NS, usegmt=True)
@@ -55,7 +56,8 @@ class _HttpProtocol(web.RequestHandler):
         if not resp.prepared:
             self.add_headers(resp)
         finished = await super().finish_response(request, resp, start_time)
-        if request.content.is_eof():
+        self._has_had_body |= request.body_exists
+        if self._has_had_body and request.content.is_eof():
             # After a body that came in parts, aiohttp 3.14 stops parsing at the 31st pipelined
             # request, and goes on only when more data arrives.
             self.data_received(b"")

@@ -3,8 +3,10 @@
 The commands talk to a real API server, whose cluster is in memory.
 """
 
+import asyncio
 import json
 import threading
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -12,6 +14,7 @@ import pytest
 from stack.deploy import deployment
 from stack.deploy.lease import StackLease
 from stack.engine.client import EngineClient
+from stack.errors import EngineError
 from tests.support.round_trips import RoundTrips
 from tests.unit.stack.cli.released_shop import Shop, shop
 from tests.unit.stack.engine_server import EngineServer
@@ -71,6 +74,23 @@ async def test_the_trial_before_a_backup_goes_with_the_lease(shop: Shop, monkeyp
     *_, with_lease, _change = until_change(counter.taken())
     assert "/lease" in with_lease[0]
     assert "/try?nodes=true&images=true" in with_lease[-1]
+
+
+async def test_many_requests_behind_a_long_body_are_all_answered(shop: Shop):
+    def send_all() -> int:
+        with EngineClient.at(shop.host) as client:
+            client.timeout_s = 20
+            client.nodes()
+            upload = partial(
+                client.request, "POST", "/stacks/x/try", body=bytes(1 << 20), is_repeatable=True
+            )
+            reads = [partial(client.nodes, {"name": str(number)}) for number in range(100)]
+            with client.reading_ahead(upload, *reads):
+                with pytest.raises(EngineError):
+                    upload()
+                return len([read() for read in reads])
+
+    assert await asyncio.to_thread(send_all) == 100
 
 
 async def test_a_change_before_the_lease_is_seen_under_it(shop: Shop, monkeypatch):
