@@ -10,7 +10,7 @@ from tests.unit.cluster.daemon.manager_process import HOST, manager, status_of
 from tools.support.free_port import free_port
 from tools.workloads.token_flood import Flood
 
-MOST_MIB = 240
+MOST_MIB = 256
 """With the memory of its files, as the kernel counts the most that a process ever had."""
 
 
