@@ -198,6 +198,9 @@ def test_lists_have_their_members_and_logs_their_streams(stack: Script) -> None:
     assert apart.lines == ["to-stdout"]
     assert "to-stderr" in apart.errors.splitlines()
     assert stack("logs --grep absent shop").lines == []
+    wait_for(  # the volume cannot get its backup on one node
+        "a finding", lambda: json.loads(stack("cluster doctor --json", None).data)
+    )
     doctor = stack("cluster doctor --json", None)
     severities = {row["Severity"] for row in doctor.rows("Severity Check Node Text Remedy")}
     assert doctor.code == (1 if "error" in severities else 0)
