@@ -9,6 +9,9 @@ from dataclasses import dataclass
 from tools.bench.wide.site import Sample
 
 WORST_GAPS = 10
+SPREAD = 1.1
+"""The inputs have random sizes, so ten times the files need not be just ten times the bytes."""
+
 GROWING_FIGURES = ("time_s", "laptop_cpu_s", "servers_cpu_s", "client_mib", "traffic_kb")
 HEADER = (
     f"{'':42}{'time':>7}{'round':>7}{'CPU s of':>16}{'peak MiB of':>16}{'kB on':>9}\n"
@@ -50,7 +53,7 @@ def faster_than_input(results: Sequence[Result]) -> Iterator[str]:
         for name in GROWING_FIGURES:
             before = getattr(small.ours, name)
             after = getattr(large.ours, name)
-            if after * small.size > before * large.size:
+            if after * small.size > before * large.size * SPREAD:
                 yield f"{_title(large)}: {name} from {before:.2f} to {after:.2f}"
 
 
