@@ -58,13 +58,13 @@ def result(case: str, size: int, access: str = "ssh", **figures: float) -> repor
 def test_growth_is_judged_between_the_sizes_of_one_case_and_access():
     results = [
         result("file", 10),
-        result("file", 100, time_s=10, laptop_cpu_s=11, round_trips=3),
+        result("file", 100, time_s=10, laptop_cpu_s=12, round_trips=3),
         result("file", 100, "token", time_s=50),
         result("ls", 10),
         result("ls", 100, round_trips=2, time_s=2),
     ]
     assert list(report.faster_than_input(results)) == [
-        "file, 100 files, ssh: laptop_cpu_s from 1.00 to 11.00"
+        "file, 100 files, ssh: laptop_cpu_s from 1.00 to 12.00"
     ]
     assert list(report.more_round_trips(results)) == ["file, 100 files, ssh: from 1 to 3"]
     assert [line.partition(" times")[0] for line in report.worst_gaps(results)] == [
