@@ -79,7 +79,7 @@ def test_one_client_port_can_connect_to_all_nodes_at_once(plane: DataPlane) -> N
         "held = []\n"
         "for host in sys.argv[1:]:\n"
         "    s = socket.socket(); s.setsockopt(1, 15, 1); s.setsockopt(1, 2, 1); s.settimeout(4)\n"
-        "    s.bind(('', 45454)); s.connect((host, 8080)); held.append(s)\n"
+        "    s.bind(('', 25454)); s.connect((host, 8080)); held.append(s)\n"
         "    print(s.makefile().readline().strip())\n"
     )
     nodes = [plane.lab.host(i).address for i in (1, 2, 3)]
