@@ -1,6 +1,7 @@
 """Limits the size of a deploy token's stacks in the state, which every manager keeps in memory.
 
-`guarded_store` checks each transaction of a token with it, after `token_scope`.
+`guarded_store` checks each transaction of a token with it, after `token_scope`. The limits keep a
+manager with 256 MiB of memory alive, whatever a token sends.
 
 An object is in memory up to three times: as a value, as a log entry until the next snapshot, and as
 a part of that snapshot while it is written. Values with many small members take far more than their

@@ -4,6 +4,9 @@ A restore, or an installation over an old state, can bring back a proxy that was
 another version of the leader's files. It would misread them, so `leader` sends it nothing, and a
 new password would not apply. Only requests of clients are checked, so the cluster can still roll a
 failed update back. Removals are allowed too.
+
+A proxy of 0.3.0 had all keys, also those of the accounts. After a break-in on its node, remove the
+proxy and the secrets ``stackyard-entry.*``, and start it again.
 """
 
 from cluster.errors import FailedPrecondition
