@@ -1,4 +1,9 @@
-"""The version of Stackyard. The build runs this file, so it imports only the standard library."""
+"""The version of Stackyard. The build runs this file, so it imports only the standard library.
+
+The version is in the source and not in git's tags, which forks, shallow clones and mirrors often
+lack. Between releases the commit's time and ID are added, because upgrades tell builds apart by
+their versions. Uncommitted changes do not show.
+"""
 
 import functools
 import os

@@ -1,6 +1,10 @@
 """The hooks with which MkDocs makes a site of docs/, whose pages are written for GitHub.
 
 MkDocs calls the functions whose names begin with `on_`; mkdocs.yml has the other settings.
+
+The pages must stay readable on GitHub, as the project has no web server of its own. Sphinx would
+need lists of pages that GitHub shows as code. MkDocs ships a theme and a search, so the site needs
+no further package and loads nothing from other hosts.
 """
 
 import json
@@ -19,7 +23,7 @@ OUTSIDE = "repository"
 """The directory of the site for linked files that are not in docs/, such as the changelog."""
 
 NOT_SEARCHED = "decisions/"
-"""Records are never edited, so a search in them would find what is no longer true."""
+"""Records describe what was not chosen too, which a user who searches would take for a fact."""
 
 STYLE = """\
 .wy-table-responsive table td, .wy-table-responsive table th { white-space: normal; }

@@ -1,4 +1,8 @@
-"""Counts durations by their length, as Prometheus's histograms do."""
+"""Counts durations by their length, as Prometheus's histograms do.
+
+The `Histogram` of prometheus-client would load that library at the start of both daemons, as they
+measure their event loops from then on.
+"""
 
 from bisect import bisect_left
 from itertools import accumulate

@@ -1,6 +1,10 @@
 """Gathers the values of one scrape, which prometheus-client writes in Prometheus's text format.
 
 The library is imported at the first scrape, as many nodes are never scraped.
+
+Users' dashboards query metrics by name. So values go into the library's metric families, which add
+no `_created` series. Some gauges end in `_total`, which promtool remarks on, because those names
+are Docker's.
 """
 
 from typing import Final, Literal, NamedTuple

@@ -2,6 +2,9 @@
 
 An event is a constant phrase, with the facts as fields: `log.info("task assigned", task=id,
 node=node)`. The lines go to standard error.
+
+structlog would take 85 ms to import, whereas asyncio loads `logging` anyway. The records of
+libraries do not pass through the formatter, and `--log-level debug` does not turn them on.
 """
 
 import datetime

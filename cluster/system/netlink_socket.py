@@ -1,6 +1,11 @@
 """Sends requests to the kernel through netlink(7), and reads its responses.
 
 `cluster.network.kernel` speaks rtnetlink and nfnetlink with it, and the executor sock_diag.
+
+pyroute2 is not used. It builds each message from many Python objects while tasks wait, and opens
+its sockets lazily, in whichever namespace their thread is in by then. We need only a few kinds of
+messages, whose format the kernel never changes. A new kind takes its numbers from the kernel's
+headers.
 """
 
 import os

@@ -13,7 +13,8 @@ lazy import certifi
 def client_context(roots: Path | None = None) -> ssl.SSLContext:
     """Return a context that trusts the certificates in the file `roots`, or else the host's.
 
-    A Python that finds no roots, such as python.org's for macOS, gets those of certifi.
+    A Python that finds no roots, such as python.org's for macOS, gets those of certifi, which
+    are only as new as that package.
 
     By default, Python rejects a root without a key usage extension, which is what Docker's
     documentation makes. Docker accepts such a root, and so do we.

@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 from stack.engine_api.proxy import DOMAIN, WILDCARD
 
 LEGO_IMAGE: Final = "goacme/lego:v4.35.2"
+"""lego 5 has another command line, so this cannot simply be raised to it."""
 
 
 class DnsSettings(NamedTuple):

@@ -287,38 +287,13 @@ def _compose_map(path: str, rows: Mapping[str, Key]) -> str:
 
 
 def decisions_block() -> str:
-    """Print the records that hold, those that hold in part, and the superseded ones."""
-    holding = ["## Decisions that hold\n", "| record | decision |", "|---|---|"]
-    amended = [
-        "## Decisions that hold in part\n",
-        "| record | decision | what is different today | amended by |",
-        "|---|---|---|---|",
-    ]
-    superseded = [
-        "## Decisions that no longer hold\n",
-        "| record | decision | superseded by |",
-        "|---|---|---|",
-    ]
-    links = {path.name[:4]: f"[{path.name[:4]}]({path.name})" for path in _decisions()}
+    """Return the decision records as a table."""
+    rows = []
     for path in _decisions():
-        text = path.read_text()
-        title, status = re.findall(r"^(?:# |Status: )(.+)$", text, re.MULTILINE)[:2]
-        _, name = title.split(". ", 1)
-        row = f"| {links[path.name[:4]]} | {name} |"
-        later = ", ".join(links[number] for number in re.findall(r"\d{4}", status))
-        if status.startswith("superseded"):
-            superseded.append(f"{row} {later} |")
-        elif "amended" in status:
-            amended.append(f"{row} {_amendment(text)} | {later or 'no record'} |")
-        else:
-            holding.append(row)
-    return "\n".join([*holding, "", *amended, "", *superseded])
-
-
-def _amendment(record: str) -> str:
-    """Return what a record says is different today, in one line; "" if it says nothing."""
-    paragraph = record.partition("\nSince then: ")[2].partition("\n\n")[0]
-    return " ".join(paragraph.split())
+        heading = path.read_text().partition("\n")[0]
+        number, title = heading.removeprefix("# ").split(". ", 1)
+        rows.append(f"| [{number}]({path.name}) | {title} |")
+    return "\n".join(["| record | decision |", "|---|---|", *rows])
 
 
 TEXTS = {
@@ -525,19 +500,29 @@ def _decisions() -> list[Path]:
 
 
 @pytest.mark.parametrize("page", _decisions(), ids=_name)
-def test_a_decision_has_number_date_status_and_three_sections(page: Path) -> None:
+def test_a_decision_has_its_number_and_three_sections_and_no_status(page: Path) -> None:
     text = page.read_text()
     number = int(page.name[:4])
     assert text.startswith(f"# {number}. "), "the title begins with the number"
-    assert re.search(r"^Date: \d{4}-\d\d-\d\d$", text, re.MULTILINE)
-    status = r"accepted(, amended( by \d{4}( and \d{4})*)?)?|superseded by \d{4}"
-    assert re.search(rf"^Status: ({status})$", text, re.MULTILINE)
-    is_amended = "\nStatus: accepted, amended" in text
-    assert is_amended == bool(_amendment(text)), "'Since then:' belongs to each amended record"
-    parts = re.findall(r"^## (.+)$", text, re.MULTILINE)
-    assert parts[:3] == ["Context", "Decision", "Consequences"]
+    assert re.findall(r"^## (.+)$", text, re.MULTILINE) == ["Context", "Decision", "Consequences"]
+    history = re.findall(r"^(?:Status|Since then):", text, re.MULTILINE)
+    assert not history, "rewrite the record as it holds today, or delete it"
 
 
 def test_no_two_decisions_have_one_number() -> None:
     numbers = [int(page.name[:4]) for page in _decisions()]
     assert numbers == sorted(set(numbers))
+
+
+def test_the_decisions_that_code_and_pages_name_exist() -> None:
+    texts = _pages()
+    for directory in ("stack", "cluster", "tools"):
+        texts += (ROOT / directory).rglob("*.py")
+    numbers = {int(page.name[:4]) for page in _decisions()}
+    gone = [
+        f"{_name(path)}: {number}"
+        for path in texts
+        for number in re.findall(r"\b[Dd]ecision\s+(\d+)", path.read_text())
+        if int(number) not in numbers
+    ]
+    assert not gone, f"these records were deleted: {gone}"

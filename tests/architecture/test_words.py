@@ -43,6 +43,7 @@ ALLOWED = (
     Allowed(r"old[\s-]copies", "", "what moves of a volume leave behind"),
     Allowed(r"round[\s-](trip|robin)", "", "terms of networking"),
     Allowed(r"reload the page", "", "what a browser shows"),
+    Allowed(r"the page cache", "docs/decisions/", "the kernel's"),
     Allowed(r'"copies"|stackyard[.-]copies|/copies', "", "names of a label and of paths"),
     Allowed(r"\| `[A-Z]+ /[^|]*\|[^|]*", "docs/reference/api.md", "routes keep theirs"),
     Allowed(
@@ -53,14 +54,13 @@ ALLOWED = (
     Allowed(r"the entry", "compose_examples/guestbook/", "an entry of the guestbook"),
     Allowed(
         r"generations?",
-        "docs/design/raft.md|docs/glossary.md|cluster/(agent|ca|daemon|raft|replication)/",
+        "docs/(design/raft|decisions/0027)|cluster/(agent|ca|daemon|raft|replication)/",
         "a generation of the managers",
     ),
     Allowed(r"VolumeHome.generation", "docs/design/", "a stored member"),
     Allowed(
         r"rounds?", "docs/(reference/performance|testing).md", "a repetition of a benchmark or test"
     ),
-    Allowed(r"\|[^|\n]*\|\n", "docs/glossary.md", "the last column has the words to avoid"),
     Allowed(r"(?s:\n#+ (Former names|Second spellings)\n.*?(?=\n#|\Z))", "", "names them once"),
 )
 
@@ -92,11 +92,10 @@ def dashboard_texts() -> Iterator[tuple[str, str]]:
 
 
 def manual() -> Iterator[tuple[str, str]]:
-    """Yield the pages without the targets of links. Decision records keep their words."""
+    """Yield the pages without the targets of links."""
     patterns = ("README.md", "docs/**/*.md", "docs/**/*.yml", "compose_examples/**/*.md")
     for path in source_files(*patterns):
-        if not path.startswith("docs/decisions/"):
-            yield path, re.sub(r"\]\([^)\s]+\)|\[", "", (ROOT / path).read_text())
+        yield path, re.sub(r"\]\([^)\s]+\)|\[", "", (ROOT / path).read_text())
 
 
 def _assert_none_retired(texts: Iterable[tuple[str, str]]) -> None:

@@ -1,6 +1,9 @@
 // Decides what a line of a log shows: its text without escape codes, its colours, and where a
 // search matches. `Needle` in stack/engine_api/log_search.py finds the same text on the nodes.
 //
+// The library gives tokens and no HTML, so a container's output never becomes markup. It was the
+// only one of five that also removed codes such as `\e(B`, `\e7` and the links of OSC 8.
+//
 // A "part" is {text, look}, where `look` has classes of the style sheet, such as "ansi-1 strong".
 
 import { parse, tokenize } from "./vendor/ansi.js";

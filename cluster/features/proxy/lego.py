@@ -3,6 +3,9 @@
 lego gets the cluster's account and a signing request, but never a certificate's key. Credentials
 reach it through standard input, as the engine writes a container's variables to its disk.
 
+Each DNS provider has its own API. lego knows over a hundred, but Debian's build leaves many out, so
+this runs the official image, which each manager must be able to pull.
+
 This module matches text of lego.
 """
 

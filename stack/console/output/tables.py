@@ -160,7 +160,11 @@ def _cell(text: str, *, is_whole: bool) -> str:
 
 
 def table(rows: Sequence[Sequence[str]], headings: Sequence[str]) -> str:
-    """A table with three blanks between columns and no lines, for files and pipes."""
+    """A table with three blanks between columns and no lines, for files and pipes.
+
+    Scripts read listings in loops, so this does without tabulate. Version 0.10 reads its own
+    metadata when it is imported, which made `stack ls` take 141 ms of CPU time instead of 102.
+    """
     lines = [[cell.strip() for cell in line] for line in (headings, *rows)]
     widths = [max(map(text_width, column)) for column in zip(*lines, strict=True)]
     return "\n".join(_aligned(line, widths) for line in lines)
