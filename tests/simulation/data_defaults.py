@@ -3,6 +3,10 @@
 It adds steps to `data_mishaps`, and all judgments of `data_ledger` apply. Besides, the default must
 protect what services write, and it may never do harm: not to a release, a task, or the secrecy of
 data. The model reads the compose file, and does not ask the product which volumes have the default.
+
+A seed fails if written data has no backup on another node after six calm minutes, or one command
+does not restore it. It also fails if a default backup replaces data unasked, is made of a cache or a
+declined volume, or goes to a node that the file does not trust.
 """
 
 from random import Random

@@ -3,6 +3,9 @@
 It uses the cluster, the faults and the ledger of `data_simulation`. All stacks deploy one compose
 file, under names that collide and are used again, and with fixed names of volumes that look like a
 preview's. `data_owners` judges what happens to each volume.
+
+A seed fails if a preview shares, replaces or removes another stack's data, loses its own before its
+end, runs without the data that it was to get, or leaves a volume behind.
 """
 
 import json

@@ -4,6 +4,22 @@
 `data_ledger` judges every start of a container, every removal, and the containers that run after
 each step, and `data_deployments` what deployments promise. Steps choose their objects when they
 run, so any of them can be left out: `shortest` does that with a sequence that fails.
+
+A seed fails if:
+
+* a task has empty or older storage in place of written data (`data_losses` has the exceptions);
+* storage has a second writer, a database a second server, or the only data or the last good backup
+  is removed; a backup that a node may drop for room counts as removed;
+* a deployment changes what a container has written, or puts a file of another database beside it,
+  other than once after ``--overwrite``;
+* two places have data and the deployment is not refused, or a command that the refusal names does
+  not settle it;
+* an edit does not arrive, or data is left behind, and nothing says so;
+* a service with only the project's files does not return after the loss of its node.
+
+It does not cover consensus, git itself, off-site backups, dumps, stored bind mounts of 0.4.0, large
+paths, owners and modes, ``stack run -c``, global services, spread replicas, or files that the hosts
+have at an absolute path beforehand.
 """
 
 import re

@@ -4,6 +4,13 @@ Each has a directory of `projects/`, a set of scripts/build-test-image and a fun
 `ADDRESS_CHECKS`, all under one name. The function gets the running project, and causes its own
 events in place of those of `life.py`. Compose runs it before the cluster does, as both publish the
 same ports on h1.
+
+    nextjs     listens on $HOSTNAME; it answers a peer and on each node's port, in every release
+    sentinel   writes work after two failovers of Redis, and the sentinels list no server twice
+    nginx      reaches each backend after that backend's restart, without restarting itself
+    consul     refuses to start with several private addresses; it answers at the one it has chosen
+
+The images of Next.js and Consul need micromamba, and Next.js comes from npm.
 """
 
 import json

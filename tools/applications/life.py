@@ -2,6 +2,11 @@
 
 Before each event every application stores a word, and afterwards its client must read all words.
 Compose runs on the engine of h1, beside the cluster. Only the cluster goes on to moves and restores.
+
+An application is started, restarted, killed, stopped and started, given another variable, and left
+without power. The power cut ends all processes of the hosts at once, but does not drop what their
+kernel has cached. Only Compose may lose words: those of RabbitMQ and SQLite, when it recreates
+their containers.
 """
 
 import itertools

@@ -1,4 +1,7 @@
-"""Counts the messages that a real ntfy server gets from three managers: ``scripts/soak alerts``."""
+"""Counts the messages that a real ntfy server gets from three managers: ``scripts/soak alerts``.
+
+Deployments, a drain and a change of leader may cause none, and the loss of a host one.
+"""
 
 import argparse
 import json

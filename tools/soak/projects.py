@@ -1,4 +1,9 @@
-"""Deploys all projects of tools/workloads/compose_projects.txt, from each machine and on each engine."""
+"""Deploys all projects of tools/workloads/compose_projects.txt, from each machine and on each engine.
+
+A "laptop" has the project's directory on no node, and a "manager" on itself only. A "pipeline" uses
+TCP and a deploy token, against nodes with `--forbid host-binds`, and so leaves out the projects with
+absolute paths.
+"""
 
 import argparse
 import sys

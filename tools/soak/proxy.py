@@ -1,4 +1,8 @@
-"""`scripts/soak proxy`: requests through the reverse proxy while the cluster changes."""
+"""`scripts/soak proxy`: requests through the reverse proxy while the cluster changes.
+
+It sends 100,000 requests and holds 100 WebSockets during updates, scaling, drains and moves. Half of
+the requests are POSTs, and a quarter go to a server that closes its connections without notice.
+"""
 
 import argparse
 import json

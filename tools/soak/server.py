@@ -6,6 +6,15 @@
 
 Without a name, all parts run. Each has its own lab, named server-PART, so several commands can run
 different parts side by side.
+
+The other node is an ordinary host with wireguard-go. All images but the proxy's are busybox. In the
+end AppArmor must have denied nothing, and `stack node uninstall` must leave the server's packages,
+rules, links and units as they were. After a failure, the server's journal is in .lab/results/.
+
+The emulated processor is many times slower than a real one, so give each part a free core, or units
+time out at boot. To save time, the kernel runs without address randomization and CPU mitigations,
+systemd's timers are off, and the heartbeat period is 20 seconds. Delete .lab/tools/debian-13-server
+to get a newer kernel.
 """
 
 import argparse

@@ -4,6 +4,9 @@ A site with PostgreSQL goes through each event under Compose and on three nodes.
 fail no more requests and lose no write, and its reports must be true. The events that strike a
 whole server follow, one at a time, then the default backups, and patching comes last. The form
 `django` has releases of its own, and no events. Needs root.
+
+Give a run two free cores, because a busy machine lengthens outages at random. Requests, reports,
+the output of commands and the nodes' logs stay in .lab/results/.
 """
 
 import argparse

@@ -3,6 +3,9 @@
 A round is one fault, or a move or drain with a fault in it. It ends when the cluster is whole again
 and all services take writes. Then the data is compared with what was acknowledged, and each container
 that ended needs a reason: the power, engine or full disk of its own host, or its own move.
+
+A power cut loses what was not synced. A run goes on after a violation, and then ends with exit code
+1. A seed repeats the faults, but not where the cluster puts tasks.
 """
 
 import contextlib

@@ -4,6 +4,10 @@ The pipeline is a fourth host with a remote token. It builds a new image for eac
 on all nodes and as a cron job, beside PostgreSQL and its client. Every few releases, the clocks of the
 daemons and of the pipeline jump forward. The file says nothing about backups, so the default makes
 them, and in the end the disks fill. The end-to-end tests run a file with a policy and fewer releases.
+
+Disk, inodes and open files must stay level, and memory may grow only by what Raft's log holds until
+a snapshot, which would come after about 450 releases. Inodes rise a little, because Docker 20.10
+keeps two small files for each layer that it has pulled.
 """
 
 import argparse

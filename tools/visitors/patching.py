@@ -2,6 +2,9 @@
 
 The sites of all forms run at the same time. The two sides take turns, so that neither slows the
 other's boot down.
+
+Each form may be down ten seconds longer than under Compose. No write may be lost, and no alert may
+come until 140 seconds after the last server is back.
 """
 
 import threading

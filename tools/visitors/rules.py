@@ -1,7 +1,19 @@
-"""Judges the records of an event; pure. docs/testing.md explains the rules.
+"""Judges the records of an event; pure.
 
 The site is *down* while all requests that need the database fail. A request was *under way* if it
 had been sent, and not yet answered, when the event struck a container with a signal.
+
+* No more requests fail than under Compose, and those under way count on neither side. If Compose
+  fails some too, a difference of two is a tie. In the three releases, `crash` and the plain
+  `volume-move`, none may fail. In those releases, none may wait longer than two seconds.
+* `deadly-page` ends only one replica. In `break-at-backup`, the broken one is replaced within 210
+  seconds.
+* Within two minutes of the event's end, the last release answers all requests for 15 seconds.
+* The site then lists each acknowledged order once, and both rows of the import.
+* `stack status` and the doctor report a problem of the stack once the site has been down for 10
+  seconds, or 40 in `hang`. They are green within a minute of the recovery. Warnings about past
+  crashes count neither way. The same holds for a webhook, `ALERT_DELAY_S` later.
+* A deployment exits with 0 if, and only if, its release answers the next read or write.
 """
 
 from collections.abc import Iterator, Sequence

@@ -2,6 +2,17 @@
 
 To add one, write its fault in `tools.lab.faults`, list it in `SERVER_EVENTS`, and give its cause a
 line in `CAUSES`.
+
+The *key part* of the site is its web replica in the form `plain`, and its database in `guide`. Each
+event repairs its server, also after an error. The faults differ from real ones in these ways:
+
+* A stall sends SIGSTOP to all processes of the key part's host, with those of its containers.
+* The lab's hosts have no systemd, so the event plays its watchdog. It kills a hung daemon after 20
+  seconds, waits for the unit's `RestartSec`, and starts the daemon again.
+* A failing disk is an ext4 file system that is shut down with `FS_IOC_SHUTDOWN`, so open files fail
+  too, and so may reads. A change of a node's label then makes the manager write.
+* The cluster's visitor acts as the guide's load balancer. It checks each node every two seconds.
+  Two failed checks take a node out, and two good ones bring it back. If all are out, it uses all.
 """
 
 from collections.abc import Callable

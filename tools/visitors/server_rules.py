@@ -1,4 +1,14 @@
-"""Judges the records of `tools.visitors.server_events`; pure. docs/testing.md explains the rules."""
+"""Judges the records of `tools.visitors.server_events`; pure.
+
+* Where Compose has the event, no more requests fail than there, as in `rules`. Otherwise only those
+  may fail that were open when the fault began, or were sent within `WHOLE_LIMIT_S` of its beginning
+  or of its repair.
+* From 25 seconds after the repair, the site has two minutes to answer all requests for 5 seconds.
+  It then lists each acknowledged order once.
+* The doctor names the true cause during the fault, or right after a stall. A note is enough. In
+  `blocked-tunnels`, `stack status` and an alert name it too. The commands run on another host.
+* After a power cut in a transaction, another replica gets the lock within `LOCK_LIMIT_S`.
+"""
 
 import re
 from collections.abc import Iterable, Iterator

@@ -22,6 +22,9 @@ and must fail and create nothing because of one with `refused here`. The steps a
     @down                removes the project, and deploys it again
 
 Docker Compose passes the same checks: see `scripts/soak projects --help`.
+
+The projects were written for the tests, in the shapes that public ones have. Their images are
+busybox, so they try mounts, owners, names and order, but no real program.
 """
 
 import re

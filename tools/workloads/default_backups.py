@@ -1,6 +1,15 @@
 """Watches the default backups of a volume while the disks of its cluster fill, for the soak tests.
 
 The hosts need disks and clocks of their own. A broken promise is an `AssertionError`.
+
+The file says nothing about backups, and the clocks jump, so the schedule makes each backup and no
+command does. In the end the volume grows twice, with the free room of `ROOMS_BYTES`. A run fails if:
+
+* a request fails;
+* another node has no backup a minute after the start, after a jump of the clocks, or once the disks
+  have room again;
+* the default takes a disk below `SHORT_BYTES` for a moment, or keeps it below `SPARE_BYTES`;
+* the doctor does not name the lack of room, or still names it afterwards.
 """
 
 import contextlib
