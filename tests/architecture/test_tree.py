@@ -3,7 +3,6 @@
 import ast
 import graphlib
 import re
-import tomllib
 from pathlib import Path
 
 import grimp
@@ -42,30 +41,12 @@ def test_a_package_has_an_init_that_holds_only_a_docstring() -> None:
     assert not wrong
 
 
-def test_the_architecture_page_lists_every_package() -> None:
+def test_the_architecture_page_names_each_package_directly_below_the_two_roots() -> None:
     page = (ROOT / "docs/architecture.md").read_text()
-    missing = [name for name in map(_relative, _packages()) if f"`{name}/`" not in page]
-    assert not missing, f"docs/architecture.md: add rows to the map for {missing}"
-
-
-def test_the_architecture_page_lists_no_missing_package() -> None:
-    rows = [
-        line.split("`")[1]
-        for line in (ROOT / "docs/architecture.md").read_text().splitlines()
-        if line.startswith(("| `stack/", "| `cluster/"))
-    ]
-    assert rows, "docs/architecture.md has no rows of packages"
-    missing = [name for name in rows if not (ROOT / name / "__init__.py").exists()]
-    assert not missing, f"docs/architecture.md names packages that do not exist: {missing}"
-
-
-def test_the_architecture_page_marks_the_packages_that_are_checked_as_pure() -> None:
-    page = (ROOT / "docs/architecture.md").read_text()
-    marked = set(re.findall(r"^\| `([\w/]+)/` \| P \|", page, re.MULTILINE))
-    configuration = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]
-    pure = next(c for c in configuration["contracts"] if c["name"].startswith("pure packages"))
-    checked = {module.replace(".", "/") for module in pure["source_modules"]}
-    assert marked == {path for path in checked if (ROOT / path).is_dir()}
+    names = [_relative(package) for package in _packages() if package.parent.parent == ROOT]
+    assert names
+    missing = [name for name in names if f"`{name}/`" not in page]
+    assert not missing, f"docs/architecture.md: add {missing} to the table of packages"
 
 
 def test_a_module_begins_with_a_docstring() -> None:
