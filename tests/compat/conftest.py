@@ -1,6 +1,7 @@
 """A real Docker Engine in a network namespace of its own, and an API server in front of it."""
 
 import asyncio
+import contextlib
 import os
 import shutil
 import signal
@@ -19,10 +20,12 @@ from tools.lab.boot import PRIVATE_DIRECTORIES
 from tools.lab.docker_release import releases, search_path, store_options
 from tools.lab.host import LabError
 from tools.lab.programs import missing_tool
+from tools.lab.warm_commands import WarmCommands
 from tools.support.small_image import busybox_archive
 
 IMAGE = "busybox:latest"
 _START_S = 60
+_COMMAND_S = 120
 
 
 class DockerCli:
@@ -136,6 +139,31 @@ def engine_socket() -> Iterator[Path]:
             _stop_engine(process, base / "engine.sock")
         subprocess.run(["ip", "netns", "del", namespace], check=False)
         shutil.rmtree(base, ignore_errors=True)
+
+
+class StackCli:
+    """Our client against the server of a `DockerCli`; each command is a fork, which saves its imports."""
+
+    def __init__(self, forks: WarmCommands, socket: Path) -> None:
+        self._forks = forks
+        self._socket = socket
+
+    async def run(self, *arguments: str, **variables: str) -> tuple[int, str]:
+        """Return the exit code and the output of a command, or its errors if it has failed."""
+        command = ["stack", "--host", f"unix://{self._socket}", *arguments]
+        done = await asyncio.to_thread(self._forks.run, command, _COMMAND_S, variables=variables)
+        return done.returncode, done.stderr if done.returncode else done.stdout
+
+
+@pytest.fixture(scope="session")
+def forks() -> Iterator[WarmCommands]:
+    with contextlib.closing(WarmCommands()) as commands:
+        yield commands
+
+
+@pytest.fixture
+def stack(forks: WarmCommands, docker: DockerCli) -> StackCli:
+    return StackCli(forks, docker.socket)
 
 
 @pytest.fixture

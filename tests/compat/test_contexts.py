@@ -10,6 +10,7 @@ import sys
 import threading
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from functools import partial
 from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 from socketserver import TCPServer, ThreadingMixIn, UnixStreamServer
@@ -19,6 +20,7 @@ import pytest
 
 from tests.support.docker_contexts import use_context, write_context
 from tools.lab.host import ROOT
+from tools.lab.warm_commands import WarmCommands
 from tools.support.certificates import TestAuthority
 
 pytestmark = pytest.mark.integration
@@ -100,6 +102,7 @@ class Clients:
     servers: Servers
     docker: Path
     hosts: dict[str, str]
+    forks: WarmCommands
 
     def reached(self, *options: str, **variables: str) -> str:
         """Return the server that both clients reach, "" if both fail."""
@@ -109,17 +112,15 @@ class Clients:
             "DOCKER_CONFIG": str(self.docker),
             **variables,
         }
+        words = [*options, "service", "ls"]
+        docker = partial(
+            subprocess.run, env=environment, capture_output=True, text=True, timeout=120
+        )
+        stack = partial(self.forks.run, timeout_s=120, variables=environment)
         found = []
-        for program in (["docker"], [sys.executable, "-m", "stack"]):
+        for program, run in (("docker", docker), ("stack", stack)):
             self.servers.asked.clear()
-            done = subprocess.run(
-                [*program, *options, "service", "ls"],
-                env=environment,
-                capture_output=True,
-                text=True,
-                timeout=120,
-                check=False,
-            )
+            done = run([program, *words])
             assert (done.returncode == 0) == bool(self.servers.asked), done.stderr
             found.append("".join(sorted(self.servers.asked)))
         assert found[0] == found[1], "docker and stack reach different servers"
@@ -127,7 +128,7 @@ class Clients:
 
 
 @pytest.fixture(scope="module")
-def clients(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clients]:
+def clients(tmp_path_factory: pytest.TempPathFactory, forks: WarmCommands) -> Iterator[Clients]:
     directory = tmp_path_factory.mktemp("contexts")
     docker = directory / "docker"
     docker.mkdir()
@@ -159,7 +160,7 @@ def clients(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clients]:
     write_context(docker, "mutual-skip", {"Host": hosts["mutual"], "SkipTLSVerify": True}, pair)
     write_context(docker, "no-endpoint", None)
     write_context(docker, "invalid", None).write_text("{")
-    yield Clients(servers, docker, hosts)
+    yield Clients(servers, docker, hosts, forks)
     servers.close()
 
 

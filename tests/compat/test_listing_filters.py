@@ -1,11 +1,8 @@
 """``stack … --filter`` lists what Docker's client lists with the same filters."""
 
-import asyncio
-import sys
-
 import pytest
 
-from tests.compat.conftest import IMAGE, DockerCli
+from tests.compat.conftest import IMAGE, DockerCli, StackCli
 from tests.compat.memory_node import MANAGER_ID, WORKER_ID, MemoryNode, node
 from tests.compat.running_tasks import run_tasks
 
@@ -47,19 +44,12 @@ REFUSED = (
 )
 
 
-async def _stack(docker: DockerCli, *arguments: str) -> tuple[int, str]:
+async def _as_docker(stack: StackCli, *arguments: str) -> tuple[int, str]:
     """Run our command as Docker's is run; gives its exit code and what it printed."""
     words = list(arguments[1:] if arguments[0] == "stack" else arguments)
     if words[0] == "config":
         words[0] = "configs"
-    process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-m", "stack", "--host", f"unix://{docker.socket}", *words),
-        stdout=asyncio.subprocess.PIPE,
-        stderr=asyncio.subprocess.PIPE,
-    )
-    out, err = await process.communicate()
-    assert process.returncode is not None
-    return process.returncode, (err if process.returncode else out).decode()
+    return await stack.run(*words)
 
 
 @pytest.fixture
@@ -84,20 +74,22 @@ async def filled(swarm: DockerCli, local_node: MemoryNode) -> DockerCli:
     return swarm
 
 
-async def test_both_clients_list_the_same_objects(filled: DockerCli) -> None:
+async def test_both_clients_list_the_same_objects(filled: DockerCli, stack: StackCli) -> None:
     for command, template, filters, count in ASKED:
         options = [word for one in filters for word in ("--filter", one)]
         words = (*command.split(), *options, "--format", template)
-        code, out = await _stack(filled, *words)
+        code, out = await _as_docker(stack, *words)
         assert code == 0, (words, out)
         lines = sorted(out.splitlines())
         assert len(lines) == count, (words, lines)
         assert lines == sorted((await filled(*words)).splitlines()), words
 
 
-async def test_unknown_filters_are_rejected_for_both_clients(filled: DockerCli) -> None:
+async def test_unknown_filters_are_rejected_for_both_clients(
+    filled: DockerCli, stack: StackCli
+) -> None:
     for command, given, message in REFUSED:
         words = (*command.split(), "--filter", given)
-        code, err = await _stack(filled, *words)
+        code, err = await _as_docker(stack, *words)
         assert (code, message in err) == (1, True), (words, err)
         assert message in await filled(*words, rc=1), words

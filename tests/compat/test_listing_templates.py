@@ -1,11 +1,8 @@
 """``stack … --format TEMPLATE`` prints what Docker's client prints for the same template."""
 
-import asyncio
-import sys
-
 import pytest
 
-from tests.compat.conftest import IMAGE, DockerCli
+from tests.compat.conftest import IMAGE, DockerCli, StackCli
 
 pytestmark = pytest.mark.integration
 
@@ -40,36 +37,25 @@ OTHERS = (
 )
 
 
-async def _stack(docker: DockerCli, *arguments: str) -> tuple[int, str]:
-    process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-m", "stack", "--host", f"unix://{docker.socket}", *arguments),
-        stdout=asyncio.subprocess.PIPE,
-        stderr=asyncio.subprocess.PIPE,
-    )
-    out, err = await process.communicate()
-    assert process.returncode is not None
-    return process.returncode, (err if process.returncode else out).decode()
-
-
-async def test_both_clients_print_the_same_text(swarm: DockerCli) -> None:
+async def test_both_clients_print_the_same_text(swarm: DockerCli, stack: StackCli) -> None:
     create = ("service", "create", "--detach", "--no-resolve-image")
-    stack = ("--label", "com.docker.stack.namespace=st")
-    await swarm(*create, *stack, "--name", "web-app", "--replicas", "2", IMAGE)
+    in_stack = ("--label", "com.docker.stack.namespace=st")
+    await swarm(*create, *in_stack, "--name", "web-app", "--replicas", "2", IMAGE)
     await swarm(*create, "--name", "every", "--mode", "global", IMAGE)
     await swarm("secret", "create", "--label", "x.y=1", "one", "-", stdin=b"x")
     asked = [("service ls", template) for template in SERVICES]
     for command, template in (*asked, *OTHERS, *OBJECTS):
         words = (*command.split(), "--format", template)
-        code, out = await _stack(swarm, *(words[1:] if words[0] == "stack" else words))
+        code, out = await stack.run(*(words[1:] if words[0] == "stack" else words))
         assert code == 0, out
         assert sorted(out.splitlines()) == sorted((await swarm(*words)).splitlines()), words
 
 
-async def test_both_clients_reject_the_same_templates(swarm: DockerCli) -> None:
+async def test_both_clients_reject_the_same_templates(swarm: DockerCli, stack: StackCli) -> None:
     create = ("service", "create", "--detach", "--no-resolve-image")
     await swarm(*create, "--name", "web-app", IMAGE)
     for template in WRONG:
         await swarm("service", "ls", "--format", template, rc=1)
-        code, err = await _stack(swarm, "service", "ls", "--format", template)
+        code, err = await stack.run("service", "ls", "--format", template)
         assert code == 2
         assert err.startswith(f"error: --format {template!r}: ")

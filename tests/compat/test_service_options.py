@@ -1,12 +1,9 @@
 """``stack service create`` and ``update`` have the same options as Docker's client."""
 
-import asyncio
-import functools
 import json
 import os
 import re
 import subprocess
-import sys
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import Any
@@ -15,7 +12,7 @@ import pytest
 from click.testing import CliRunner
 
 from stack.cli.root_command import cli
-from tests.compat.conftest import IMAGE, DockerCli
+from tests.compat.conftest import IMAGE, DockerCli, StackCli
 
 FOR_WINDOWS = {"--credential-spec", "--isolation"}
 
@@ -156,25 +153,6 @@ def test_every_option_exists(command: str, tmp_path: Path) -> None:
         assert theirs <= compared, "the test below tries every option"
 
 
-async def _stack(docker: DockerCli, *arguments: str) -> None:
-    process = await asyncio.create_subprocess_exec(
-        *(
-            sys.executable,
-            "-m",
-            "stack",
-            "--host",
-            f"unix://{docker.socket}",
-            "service",
-            *arguments,
-        ),
-        stdout=asyncio.subprocess.PIPE,
-        stderr=asyncio.subprocess.PIPE,
-        env={"FROM_SHELL": "yes"},
-    )
-    _, err = await process.communicate()
-    assert process.returncode == 0, err.decode()
-
-
 async def _spec(docker: DockerCli, name: str) -> dict[str, Any]:
     spec: dict[str, Any] = json.loads(await docker("service", "inspect", name))[0]["Spec"]
     container = spec["TaskTemplate"]["ContainerSpec"]
@@ -188,7 +166,9 @@ async def _spec(docker: DockerCli, name: str) -> dict[str, Any]:
 
 
 @pytest.mark.integration
-async def test_both_clients_create_the_same_service(swarm: DockerCli, tmp_path: Path) -> None:
+async def test_both_clients_create_the_same_service(
+    swarm: DockerCli, stack: StackCli, tmp_path: Path
+) -> None:
     file = tmp_path / "more.env"
     file.write_text("# more\nC='3'\n")
     await swarm("network", "create", "--driver", "overlay", "front")
@@ -209,8 +189,12 @@ async def test_both_clients_create_the_same_service(swarm: DockerCli, tmp_path: 
         # Docker's client has --init=false
         await swarm("service", *("--init=false" if a == "--no-init" else a for a in arguments))
 
+    async def our_client(*arguments: str) -> None:
+        code, said = await stack.run("service", *arguments, FROM_SHELL="yes")
+        assert code == 0, said
+
     theirs = await _specs(swarm, docker, words)
-    ours = await _specs(swarm, functools.partial(_stack, swarm), words)
+    ours = await _specs(swarm, our_client, words)
     for change, our, their in zip(("create", *CHANGES), ours, theirs, strict=True):
         assert our == their, change
 

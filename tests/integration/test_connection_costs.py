@@ -30,6 +30,18 @@ PLAIN_KIB = 24
 TLS_KIB = 64
 GRPC_KIB = 100
 SPARE_FILES = 10  # which gRPC opens on first use
+MAIN_CASES = {
+    "tokens: body",
+    "tokens: endless head",
+    "metrics: upgrade",
+    "api: upgrade",
+    "registry: endless head",
+    "relay: endless head",
+    "nodes: long request to join",
+    f"nodes: long hello to {MANAGER_SERVER_NAME}",
+    "dns: long query",
+}
+"""At least one case for each port; the others are variants."""
 
 
 class Servers(NamedTuple):
@@ -116,10 +128,10 @@ def cases() -> Iterator[object]:
     query = bytes(DNSRecord.question("web", qclass="CH").pack())
     found["dns: long query"] = Case("dns", b"\xff\xff" + bytes(65_000), PLAIN_KIB)
     found["dns: unread"] = Case("dns", (len(query).to_bytes(2, "big") + query) * 20_000, PLAIN_KIB)
-    costly = {
-        "dns: unread": pytest.mark.variant(of="test_an_unauthenticated_connection_costs_little")
-    }
-    return (pytest.param(case, id=name, marks=costly.get(name, ())) for name, case in found.items())
+    further = pytest.mark.variant(of="test_an_unauthenticated_connection_costs_little")
+    assert found.keys() >= MAIN_CASES
+    for name, case in found.items():
+        yield pytest.param(case, id=name, marks=() if name in MAIN_CASES else further)
 
 
 @pytest.fixture(scope="module")

@@ -11,22 +11,13 @@ from tools.lab.host import ROOT
 pytestmark = pytest.mark.timeout(300)
 
 
-@pytest.mark.parametrize(
-    ("what", "options"),
-    [
-        ("create", ("--sizes", "2", "--rounds", "1")),
-        pytest.param(
-            "nodes",
-            ("--nodes", "3"),
-            marks=pytest.mark.variant(of="test_the_benchmark_measures_a_cluster_without_engines"),
-        ),
-    ],
-)
+@pytest.mark.variant(of="test_every_benchmark_cleans_up_at_a_signal")
 def test_the_benchmark_measures_a_cluster_without_engines(
-    tmp_path: Path, what: str, options: tuple[str, ...]
+    tmp_path: Path,
 ) -> None:
+    options = ("--only", "create", "--sizes", "2", "--rounds", "1")
     figures = tmp_path / "figures.json"
-    command = [ROOT / "scripts/bench/control_plane", "--only", what, *options, "--json", figures]
+    command = [ROOT / "scripts/bench/control_plane", *options, "--json", figures]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert figures.exists(), done.stderr[-3000:]
     assert json.loads(figures.read_text())

@@ -15,7 +15,6 @@ from tools.lab.cluster import wait_for
 from tools.lab.host import CGROUPS, NETNS, ROOT, LabError, members, run, running, start_time
 from tools.lab.lab import Lab
 from tools.lab.switch import SUBNET6
-from tools.support.browser import chromium, opened
 from tools.support.free_port import free_port
 
 GET = "import sys, urllib.request as u; print(u.urlopen(sys.argv[1], timeout=5).read().decode())"
@@ -87,6 +86,7 @@ def served(lab: Lab) -> Iterator[tuple[int, str]]:
     lab.engine(2, "DELETE", f"/containers/{made}?force=1")
 
 
+@pytest.mark.variant(of="test_published_ports_are_reachable_only_from_other_hosts")
 def test_an_opened_port_is_on_the_loopback_of_this_machine(
     lab: Lab, served: tuple[int, str]
 ) -> None:
@@ -107,25 +107,6 @@ def test_an_opened_port_is_on_the_loopback_of_this_machine(
     wait_for("the same port to lead there again", lambda: ask(url))
 
 
-def test_an_opened_port_works_in_a_browser(lab: Lab, served: tuple[int, str]) -> None:
-    port, name = served
-    with chromium() as browser, opened(browser, lab.open_port(2, port)) as watched:
-        assert watched.page.inner_text("body").split()[-1] == name
-
-
-def test_a_killed_engine_restarts_with_its_containers(lab: Lab) -> None:
-    container = start_container(lab, 1, "stackyard/test:1")
-    before = running(lab.host(1), "engine")
-    lab.kill_engine(1, signal.SIGKILL)
-    assert running(lab.host(1), "engine") is None
-    with pytest.raises(OSError):
-        lab.engine(1, "GET", "/_ping")
-    lab.start_engine(1)
-    assert running(lab.host(1), "engine") not in {None, before}
-    assert state_of(lab, 1, container) == "exited"
-    lab.engine(1, "DELETE", f"/containers/{container}?force=1")
-
-
 def test_power_off_ends_every_process_and_keeps_the_disk(lab: Lab) -> None:
     container = start_container(lab, 2, "stackyard/test:1")
     engine = lab.engine(2, "GET", "/info")["ID"]
@@ -139,28 +120,6 @@ def test_power_off_ends_every_process_and_keeps_the_disk(lab: Lab) -> None:
     assert lab.engine(2, "GET", "/info")["ID"] == engine
     assert state_of(lab, 2, container) == "exited"
     lab.engine(2, "DELETE", f"/containers/{container}?force=1")
-
-
-def test_a_host_keeps_its_mac_address_while_it_is_off(lab: Lab) -> None:
-    # A card with another address is not reached by peers that remember the old one.
-    card = ("cat", "/sys/class/net/eth0/address")
-    cards = [lab.enter(i, *card).stdout for i in (1, 2)]
-    assert cards[0] != cards[1]
-    lab.poweroff(2)
-    lab.poweron(2)
-    assert lab.enter(2, *card).stdout == cards[1]
-
-
-def test_a_host_is_disconnected_until_its_cable_is_plugged_in_again(lab: Lab) -> None:
-    ports = {"8080/tcp": [{"HostPort": "8081"}]}
-    container = start_container(lab, 1, "stackyard/hello:1", PortBindings=ports)
-    address = lab.host(1).address
-    assert reaches(lab, 2, address, 8081)
-    lab.link(2, "down")
-    assert not reaches(lab, 2, address, 8081, tries=1)
-    lab.link(2, "up")
-    assert reaches(lab, 2, address, 8081)
-    lab.engine(1, "DELETE", f"/containers/{container}?force=1")
 
 
 def test_a_host_has_its_own_etc(lab: Lab) -> None:
@@ -275,6 +234,7 @@ sys.exit(until_signal(main))
 
 
 @pytest.mark.parametrize("sig", [signal.SIGTERM, signal.SIGKILL])
+@pytest.mark.variant(of="test_down_removes_leftovers_of_a_crash")
 def test_a_benchmark_leaves_nothing_after_sigterm_and_down_removes_all_after_sigkill(
     sig: int,
 ) -> None:

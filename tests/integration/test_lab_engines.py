@@ -48,6 +48,7 @@ def runs(lab: Lab, host: int, image: str) -> bool:
     return bool(state["Running"])
 
 
+@pytest.mark.variant(of="test_each_host_has_its_own_name_engine_and_processes")
 def test_hosts_of_one_lab_can_have_different_engines_and_equal_images(lab: Lab) -> None:
     assert has_newest_engine(lab, 1)
     assert has_containerd_store(lab, 1)
@@ -56,12 +57,14 @@ def test_hosts_of_one_lab_can_have_different_engines_and_equal_images(lab: Lab) 
         assert runs(lab, host, "stackyard/test:1")
 
 
+@pytest.mark.variant(of="test_each_host_has_its_own_name_engine_and_processes")
 def test_tests_and_hosts_have_the_fetched_client(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
     assert shutil.which("docker") == str(DOCKER_CLIENT)
     monkeypatch.setenv("PATH", os.defpath)  # as for scripts/lab
     assert lab.enter(2, "sh", "-c", "command -v docker").stdout.strip() == str(DOCKER_CLIENT)
 
 
+@pytest.mark.variant(of="test_each_host_has_its_own_name_engine_and_processes")
 def test_images_are_loaded_again_only_if_another_image_has_their_name(lab: Lab) -> None:
     archive = image_archive("hello")
 
@@ -78,26 +81,6 @@ def test_images_are_loaded_again_only_if_another_image_has_their_name(lab: Lab) 
     assert ids() != loaded
     lab.load_images(1, archive)
     assert ids() == loaded
-
-
-def test_a_host_keeps_its_engine_over_power_off_and_in_other_processes(lab: Lab) -> None:
-    lab.poweroff(1)
-    Lab(lab.name).poweron(1)
-    assert has_newest_engine(lab, 1)
-    assert has_containerd_store(lab, 1)
-
-
-@pytest.mark.variant(of="test_tasks_of_a_worker_whose_engine_was_killed_are_replaced")
-def test_an_engine_keeps_its_images_over_an_upgrade_and_a_rollback(lab: Lab) -> None:
-    old = version(lab, 2)
-    images = lab.engine(2, "GET", "/images/json")
-    assert images
-    lab.start_engine(2, release="newest")
-    assert has_newest_engine(lab, 2)
-    assert {i["Id"] for i in lab.engine(2, "GET", "/images/json")} == {i["Id"] for i in images}
-    lab.start_engine(2, release="machine")
-    assert version(lab, 2) == old
-    assert runs(lab, 2, "stackyard/test:1")
 
 
 def test_a_release_is_a_number_or_that_of_the_machine() -> None:

@@ -129,6 +129,7 @@ def host() -> Iterator[SystemdHost]:
 
 
 @needs_systemd
+@pytest.mark.variant(of="test_installing_makes_a_node_and_uninstalling_restores_the_host")
 def test_the_deb_is_installed_upgraded_removed_and_purged(host: SystemdHost) -> None:
     def dpkg(*arguments: str | Path) -> str:
         return host.run("dpkg", "--force-unsafe-io", "--no-triggers", *map(str, arguments)).stdout
@@ -174,6 +175,7 @@ def test_the_deb_is_installed_upgraded_removed_and_purged(host: SystemdHost) -> 
 
 
 @needs_systemd
+@pytest.mark.variant(of="test_installing_makes_a_node_and_uninstalling_restores_the_host")
 def test_the_deb_leaves_the_services_of_an_archive_alone(unpacked: Path, host: SystemdHost) -> None:
     host.run(str(unpacked / "bin/stackd"), "install")
     state = f"systemctl show -P MainPID stackd; cat /etc/stackyard/*; ls {STATE}"

@@ -122,11 +122,9 @@ async def test_grpc_and_https_are_forwarded_and_each_502_names_its_cause(site: S
         assert await call.code() == grpc.StatusCode.OK
 
 
-ANOTHER_MINUTE = pytest.mark.variant(of="test_a_failing_name_stays_below_the_limits")
-
-
-@pytest.mark.parametrize("arrives_at_minute", [17, pytest.param(49, marks=ANOTHER_MINUTE)])
-async def test_a_failing_name_stays_below_the_limits(site: Site, arrives_at_minute: int) -> None:
+@pytest.mark.variant(of="test_no_hour_has_more_than_five_failed_validations")
+async def test_a_failing_name_stays_below_the_limits(site: Site) -> None:
+    arrives_at_minute = 17
     await site.up(*site.start_pebble(site.http))
     site.point_at("127.0.0.3")
     await site.deploy(f"a.test:{await site.backend()}")

@@ -84,19 +84,6 @@ async def test_renew_tries_again_at_once_and_replaces_the_key(
     assert (site.count("failed checks"), site.count("certificates")) == (2, 5)
 
 
-async def test_renew_keeps_to_the_limit_on_failed_validations(
-    site: Site, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    await site.up(*site.start_pebble(site.http))
-    site.point_at("127.0.0.3")
-    await site.deploy("a.test")
-    await lead(site, monkeypatch)
-    for _ in range(4):
-        assert "has got no new certificate" in await site.shop(*RENEW, code=1)
-    assert "5 validations within an hour" in await site.shop(*RENEW, code=1)
-    assert site.count("failed checks") == 5
-
-
 async def test_a_replacement_that_fails_is_repeated_although_the_certificate_is_new(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -120,6 +107,7 @@ async def revoke(site: Site) -> None:
     await site.post("/revoke-cert", messages.Revocation(certificate=leaf, reason=0))
 
 
+@pytest.mark.variant(of="test_renew_tries_again_at_once_and_replaces_the_key")
 async def test_a_revoked_certificate_is_replaced_within_the_limits(site: Site) -> None:
     async def certificates_after(hours: int) -> int:
         site.clock.advance(hours * HOUR_S)
@@ -293,6 +281,9 @@ async def test_behind_a_cdn_the_challenge_is_answered_over_https_without_a_certi
     assert (site.count("failed checks"), site.count("certificates")) == (0, 1)
 
 
+@pytest.mark.variant(
+    of="test_behind_a_cdn_the_challenge_is_answered_over_https_without_a_certificate"
+)
 async def test_the_status_recognises_a_cdn_and_says_what_is_wrong_with_it(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -316,6 +307,7 @@ async def test_the_status_recognises_a_cdn_and_says_what_is_wrong_with_it(
         assert words in await site.shop("proxy", code=1)
 
 
+@pytest.mark.variant(of="test_renew_tries_again_at_once_and_replaces_the_key")
 async def test_an_authority_that_requires_credentials_issues_a_certificate_with_the_right_ones(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:

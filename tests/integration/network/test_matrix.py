@@ -17,7 +17,7 @@ from tools.workloads.data_plane import PORT, PROBE, PYTHON, DataPlane, Net, even
 
 KINDS = [f"{ip}-{way}" for ip in ("ipv4", "ipv6", "both") for way in ("plain", "encrypted")]
 VARIANTS = dict.fromkeys(
-    ("ipv4-encrypted", "both-plain"),
+    ("ipv4-encrypted", "ipv6-encrypted", "both-plain"),
     pytest.mark.variant(of="test_tasks_reach_each_other_across_nodes[both-encrypted]"),
 )
 GATEWAY, NEAR, FAR, CLIENT, ISOLATED, VIP = 1, 11, 12, 21, 22, 200  # host numbers
