@@ -57,7 +57,7 @@ FIELDS: dict[str, Row] = {
     "Mode.Global": Row("yes", "", "e2e/nodes/test_nodes.py::test_a_global_service_runs_on_every_suitable_node"),
     "Mode.ReplicatedJob": Row("yes", "", _JOB),
     "Mode.GlobalJob": Row(
-        "yes", "", "e2e/services/test_jobs.py::test_a_global_job_runs_once_on_every_host"
+        "yes", "", "e2e/services/test_jobs.py::test_a_deployment_waits_until_its_job_has_completed"
     ),
     "UpdateConfig": Row("yes", "", _UPDATE),
     "RollbackConfig": Row("yes", "", _ROLLBACK),
@@ -82,7 +82,7 @@ FIELDS: dict[str, Row] = {
     "TaskTemplate.LogDriver": Row("yes", "", _FIELDS),
     "TaskTemplate.Resources.Limits": Row("yes", "", _FIELDS),
     "TaskTemplate.Resources.Reservations": Row(
-        "yes", "", "e2e/nodes/test_nodes.py::test_tasks_wait_until_their_reservations_fit"
+        "yes", "", "unit/cluster/scheduler/test_filters.py::test_reservations_of_existing_tasks_count"
     ),
     "TaskTemplate.Resources.Reservations.GenericResources[]": Row("yes", "", _GENERIC),
     "TaskTemplate.RestartPolicy.Condition": Row("yes", "", _ATTEMPTS),
@@ -130,7 +130,10 @@ FIELDS: dict[str, Row] = {
     ),
 }  # fmt: skip
 
-_RECORDED = "e2e/clients/test_recorded_commands.py::test_recorded_commands_have_the_same_result"
+_DOCKER_CLI = (
+    "e2e/clients/test_docker_clients.py::test_the_docker_cli_deploys_scales_and_removes_a_stack"
+)
+_LOCKED = "e2e/nodes/test_identity.py::test_a_locked_manager_needs_its_key_while_its_tasks_continue"
 _PASSED_ON = "compat/test_engine_passthrough.py::test_version_and_info_show_engine_and_cluster"
 _EVENTS = "compat/test_events.py::test_past_events_of_cluster_and_engine_are_sorted_by_time"
 _OF_FILES = (
@@ -148,18 +151,18 @@ _JOIN = "e2e/nodes/test_membership.py::test_an_invalid_token_is_refused_and_chan
 
 OPERATIONS: dict[str, str] = {
     "GET /_ping": _PASSED_ON,
-    "HEAD /_ping": _RECORDED,
+    "HEAD /_ping": _DOCKER_CLI,
     "GET /version": _PASSED_ON,
     "GET /info": _PASSED_ON,
     "GET /events": _EVENTS,
     "GET /distribution/{image}/json": "e2e/images/test_registry.py::test_nodes_pull_with_the_credentials_of_the_service",
-    "GET /swarm": _RECORDED,
+    "GET /swarm": "compat/test_swarm_commands.py::test_settings_are_changed",
     "POST /swarm/init": "compat/test_swarm_commands.py::test_init_prints_the_join_command_and_is_refused_twice",
     "POST /swarm/join": _JOIN,
     "POST /swarm/leave": _LEAVE,
     "POST /swarm/update": "compat/test_swarm_commands.py::test_settings_are_changed",
-    "GET /swarm/unlockkey": _RECORDED,
-    "POST /swarm/unlock": _RECORDED,
+    "GET /swarm/unlockkey": _LOCKED,
+    "POST /swarm/unlock": _LOCKED,
     "GET /nodes": _OF_NODES,
     "GET /nodes/{id}": _OF_NODES,
     "POST /nodes/{id}/update": _OF_NODES,
@@ -170,9 +173,9 @@ OPERATIONS: dict[str, str] = {
     "POST /services/{id}/update": _LIFE,
     "DELETE /services/{id}": _LIFE,
     "GET /services/{id}/logs": _LOGS,
-    "GET /tasks": _RECORDED,
-    "GET /tasks/{id}": _RECORDED,
-    "GET /tasks/{id}/logs": _RECORDED,
+    "GET /tasks": _DOCKER_CLI,
+    "GET /tasks/{id}": "e2e/services/test_unhealthy_tasks.py::test_connections_go_to_the_best_tasks_and_none_is_stopped",
+    "GET /tasks/{id}/logs": _LOGS,
     "GET /networks": _OF_NETWORKS,
     "GET /networks/{id}": _OF_NETWORKS,
     "POST /networks/create": _OF_NETWORKS,
@@ -358,11 +361,11 @@ OWN_OPERATIONS: dict[str, str] = {
     "POST /stacks/{name}/rollback/try": _TRIALS,
     "POST /stackyard/services/{id}/restart": _ACTIONS,
     "POST /stackyard/tasks/stop-timeout": "unit/cluster/api/test_stop_timeouts.py::test_the_time_reaches_the_node_only_with_the_order_to_stop",
-    "POST /stackyard/images/remove": "e2e/compose/test_compose_options.py::test_pull_chooses_the_image_and_rmi_removes_it",
+    "POST /stackyard/images/remove": "e2e/compose/test_every_option.py::test_images_are_built_as_the_options_say",
     "POST /stackyard/runs": "e2e/compose/test_run.py::test_input_output_options_and_exit_code_are_passed_on",
     "POST /stackyard/runs/{id}": "e2e/compose/test_run.py::test_input_output_options_and_exit_code_are_passed_on",
     "DELETE /stackyard/runs/{id}": "e2e/compose/test_run.py::test_input_output_options_and_exit_code_are_passed_on",
-    "POST /stackyard/services/{id}/pull": "e2e/images/test_registry.py::test_a_cron_job_outlasts_its_login_and_the_health_check_of_its_image",
+    "POST /stackyard/services/{id}/pull": "e2e/images/test_registry.py::test_nodes_have_a_new_image_before_the_first_task_is_replaced",
     "POST /stackyard/services/{id}/run": "e2e/services/test_cron_jobs.py::test_jobs_run_at_their_times_and_by_hand_but_never_by_a_deployment",
     "POST /stackyard/services/{id}/redeploy": (
         "unit/cluster/api/test_viewers.py::test_a_redeployed_service_gets_the_current_digest_of_its_tag"

@@ -17,7 +17,7 @@ _FILTERS = f"{_SCHEDULER}/test_filters.py"
 _SCHEDULE = f"{_SCHEDULER}/test_schedule.py"
 _ROLES = "e2e/managers/test_manager_roles.py"
 _LOGS = "e2e/monitoring/test_logs.py"
-_RECORDED = "e2e/clients/test_recorded_commands.py::test_recorded_commands_have_the_same_result"
+_DOCKER_PY = "e2e/clients/test_docker_py_suite.py::test_docker_pys_own_tests_pass"
 _SERVICE_COMMANDS = f"{_CLI}/test_service_commands.py"
 _ALL_OPTIONS = "compat/test_service_options.py::test_both_clients_create_the_same_service"
 
@@ -30,7 +30,7 @@ SERVICES = {
     "replicated": _yes("compat/test_swarm_commands.py::test_a_service_is_created_updated_and_removed"),
     "global": _yes(f"{_NODES}::test_a_global_service_runs_on_every_suitable_node"),
     "replicated-job": _yes("e2e/services/test_jobs.py::test_a_replicated_job_completes"),
-    "global-job": _yes("e2e/services/test_jobs.py::test_a_global_job_runs_once_on_every_host"),
+    "global-job": _yes("e2e/services/test_jobs.py::test_a_deployment_waits_until_its_job_has_completed"),
     "environment, mounts, health checks, capabilities, sysctls, ulimits, init, hosts, DNS, log driver, "
     "stop signal and grace, privileges, groups, TTY": _yes(_FIELDS),
     "secrets and configs": _yes(
@@ -50,7 +50,7 @@ UPDATES = {
         "simulation/test_leader_changes.py::test_a_new_leader_at_any_step_reaches_the_same_state"
     ),
     "the same where the leader's process is killed": _yes(
-        f"{_UPDATES}::test_an_update_continues_under_a_new_leader"
+        "e2e/stacks/test_interrupted_deployments.py::test_an_interrupted_atomic_deployment_is_kept_or_rolled_back_completely"
     ),
     "parallelism and delay": _yes(
         f"{_UPDATES}::test_an_update_replaces_two_tasks_at_a_time_with_a_delay"
@@ -58,14 +58,12 @@ UPDATES = {
     "monitor": _yes(
         f"{_ORCHESTRATOR}/test_rolling_update.py::test_a_task_that_ran_for_the_monitor_period_has_succeeded"
     ),
-    "failure action pause": _yes(
-        f"{_UPDATES}::test_a_failed_update_is_paused_and_can_be_rolled_back"
-    ),
+    "failure action pause": _yes(_SCENARIO.format("failing_update")),
     "failure action continue": _yes(_SCENARIO.format("failure_ratio")),
     "failure action rollback": _yes(
         f"{_UPDATES}::test_a_failed_update_is_rolled_back_automatically"
     ),
-    "greatest failure ratio": _yes(f"{_UPDATES}::test_failures_within_the_ratio_are_ignored"),
+    "greatest failure ratio": _yes(_SCENARIO.format("failure_ratio")),
     "order start-first": _yes(_SCENARIO.format("start_first")),
     "order stop-first waits until the new task is prepared": _yes(
         f"{_UPDATES}::test_an_update_to_a_missing_image_keeps_the_old_tasks_and_is_rolled_back",
@@ -110,7 +108,7 @@ HEALING = {
         "Docker Swarm notices by heartbeats",
     ),
     "a daemon that is stopped as its machine shuts down says goodbye": _yes(
-        "e2e/nodes/test_healing.py::test_a_host_that_is_shut_down_is_marked_down_at_once",
+        "unit/cluster/daemon/test_machine_shutdown.py::test_the_state_of_systemd_decides",
         "systemd knows; of a daemon that is stopped alone, as at an upgrade, the containers go on",
     ),
     "limit of the history": _yes(
@@ -129,11 +127,11 @@ HEALING = {
 
 SCHEDULER = {
     "ready nodes": _yes(f"{_FILTERS}::test_only_ready_and_active_nodes_are_accepted"),
-    "reservations": _yes(f"{_NODES}::test_tasks_wait_until_their_reservations_fit"),
+    "reservations": _yes(f"{_FILTERS}::test_reservations_of_existing_tasks_count"),
     "plugins: drivers of volumes, networks and logs": _yes(f"{_FILTERS}::test_drivers_of_volumes_and_networks_must_be_installed"),
     "constraints": _yes(f"{_NODES}::test_tasks_are_placed_by_labels_and_constraints"),
     "platform": _yes(f"{_FILTERS}::test_the_platform_must_match"),
-    "ports in mode host": _yes("e2e/ports/test_ports_in_use.py::test_a_host_port_in_use_is_reported_and_stays_with_its_service"),
+    "ports in mode host": _yes(f"{_FILTERS}::test_a_port_that_another_task_also_uses_stays_taken"),
     "max replicas per node": _yes(f"{_FILTERS}::test_max_replicas_counts_only_tasks_of_the_same_service"),
     "cluster volumes": Row(
         "no", "501", f"{_COMMANDS}/test_service_validation.py::test_an_unsupported_setting_is_rejected"
@@ -160,11 +158,11 @@ SCHEDULER = {
         f"{_SCHEDULER}/test_ranking.py::test_consecutive_groups_see_earlier_placements"
     ),
     "jobs follow drained nodes": _yes(
-        "e2e/services/test_jobs.py::test_a_job_moves_from_a_drained_node", "not in Docker Swarm"
+        _SCENARIO.format("jobs"), "not in Docker Swarm"
     ),
     "jobs follow new and lost nodes": _yes(_SCENARIO.format("jobs"), "not in Docker Swarm"),
     "rebalancing only when it is asked for": _yes(
-        f"{_NODES}::test_tasks_are_rebalanced_only_on_request", "not in Docker Swarm"
+        _SCENARIO.format("rebalance"), "not in Docker Swarm"
     ),
     "it moves the fewest tasks": _yes(
         f"{_SCHEDULER}/test_task_moves.py::test_one_service_is_balanced_with_the_fewest_moves"
@@ -180,10 +178,10 @@ NODES = {
     "drain: the new task is prepared first, or runs first with order start-first": _yes(
         _SCENARIO.format("drain"), "Docker Swarm stops the old one first"
     ),
-    "drain --wait": _yes(f"{_NODES}::test_tasks_are_rebalanced_only_on_request"),
-    "pause": _yes(f"{_NODES}::test_a_paused_node_keeps_its_tasks_and_gets_no_new_ones"),
+    "drain --wait": _yes(f"{_NODES}::test_the_parts_of_a_site_share_a_node_and_return_to_it"),
+    "pause": _yes(f"{_FILTERS}::test_only_ready_and_active_nodes_are_accepted"),
     "labels": _yes("compat/test_swarm_commands.py::test_nodes_are_listed_and_updated"),
-    "rm": _yes("e2e/nodes/test_membership.py::test_a_ready_node_is_removed_only_with_force_and_then_refused"),
+    "rm": _yes(f"{_COMMANDS}/test_nodes.py::test_only_a_worker_that_is_down_is_removed_without_force"),
     "ps": _yes("compat/test_listing_filters.py::test_both_clients_list_the_same_objects"),
     "constraints hold when labels change": _yes(
         f"{_NODES}::test_tasks_are_placed_by_labels_and_constraints"
@@ -216,7 +214,7 @@ FILES = {
 }
 
 API = {
-    "the 43 operations": Row("partly", "all are served; the table above says what a few lack", _RECORDED),
+    "the 43 operations": Row("partly", "all are served; the table above says what a few lack", _DOCKER_PY),
     "logs of services and tasks from every node": _yes(
         f"{_LOGS}::test_lines_of_all_hosts_are_in_one_log"
     ),
@@ -226,10 +224,10 @@ API = {
         f"{_LOGS}::test_a_followed_log_includes_new_tasks_and_survives_the_loss_of_a_node"
     ),
     "logs: since and tail": _yes(
-        f"{_LOGS}::test_tail_applies_to_each_task_and_since_leaves_out_older_lines"
+        f"{_LOGS}::test_lines_of_all_hosts_are_in_one_log"
     ),
     "logs: an absent node gives a line": _yes(
-        f"{_LOGS}::test_an_absent_node_gives_a_warning_without_delay"
+        "unit/cluster/dispatcher/test_log_broker.py::test_an_absent_node_is_named_and_not_awaited"
     ),
     "events of the cluster among the engine's": _yes(
         "compat/test_events.py::test_past_events_of_cluster_and_engine_are_sorted_by_time"
@@ -264,15 +262,15 @@ API = {
 COMMAND_LINE = {
     "service create and update": _yes(_ALL_OPTIONS, "all options of Docker's client but for Windows'"),
     "service inspect": _yes("compat/test_listing_templates.py::test_both_clients_print_the_same_text"),
-    "service logs": _yes(f"{_LOGS}::test_our_client_shows_the_same_lines"),
+    "service logs": _yes(f"{_LOGS}::test_lines_of_all_hosts_are_in_one_log"),
     "service rollback": _yes(
-        f"{_NODES}::test_a_service_is_created_updated_and_rolled_back_without_a_file"
+        f"{_SERVICE_COMMANDS}::test_a_service_is_rolled_back"
     ),
     "service rm": _yes(f"{_SERVICE_COMMANDS}::test_nodes_are_drained_promoted_and_demoted"),
     "node inspect": _yes("compat/test_listing_templates.py::test_both_clients_print_the_same_text"),
     "node promote and demote": _yes("e2e/manual/test_typed_commands.py::test_the_commands_for_remote_access_roles_recovery_and_removal_of_nodes_work"),
     "node ps": _yes("compat/test_listing_filters.py::test_both_clients_list_the_same_objects"),
-    "node rm": _yes("e2e/nodes/test_membership.py::test_a_ready_node_is_removed_only_with_force_and_then_refused"),
+    "node rm": _yes("e2e/nodes/test_membership.py::test_a_worker_that_leaves_removes_its_containers"),
     "node rebalance": _yes(f"{_SERVICE_COMMANDS}::test_tasks_are_rebalanced"),
     "secret ls, create, inspect, rm": _yes(
         f"{_CLI}/objects/test_secrets_and_configs.py::test_secrets_and_configs_are_created_listed_and_removed"

@@ -84,7 +84,7 @@ OF_THE_CORE = (
     "tests/e2e/managers/test_manager_roles.py::test_a_worker_is_promoted_and_demoted",
     # Clients
     "tests/e2e/clients/test_docker_clients.py::test_the_docker_cli_deploys_scales_and_removes_a_stack",
-    "tests/e2e/monitoring/test_logs.py::test_our_client_shows_the_same_lines",
+    "tests/e2e/monitoring/test_logs.py::test_lines_of_all_hosts_are_in_one_log",
     "tests/e2e/clients/test_ssh.py::test_both_clients_work_over_ssh",
     "tests/e2e/clients/test_port_forward.py::test_psql_and_pg_dump_reach_a_private_database_over_ssh",
     "tests/e2e/managers/test_tokens.py::test_a_token_works_at_every_manager_until_it_is_removed",

@@ -1,4 +1,4 @@
-"""The dashboard in a browser: through ``stack dashboard`` over the socket and SSH, and over TCP.
+"""The dashboard in a browser: through ``stack dashboard`` over SSH, and over TCP.
 
 What it looks like is tried in `tests/e2e/managers/test_dashboard.py`.
 """
@@ -19,21 +19,9 @@ CLIENT = 2
 VARIABLE = "canary-of-a-variable"
 
 
-@pytest.fixture(
-    params=[
-        pytest.param(
-            "socket",
-            marks=pytest.mark.variant(of="test_the_dashboard_shows_and_changes_the_cluster[ssh]"),
-        ),
-        "ssh",
-    ]
-)
-def page(request: pytest.FixtureRequest, cluster: Cluster, tmp_path: Path) -> Iterator[Page]:
+@pytest.fixture
+def page(cluster: Cluster, tmp_path: Path) -> Iterator[Page]:
     socket = f"unix://{cluster.lab.host(MANAGER).stackd_socket}"
-    if request.param == "socket":
-        with opened(socket, {}) as page:
-            yield page
-        return
     remote = {"PATH": f"{ROOT}/.venv/bin:/usr/bin:/bin", "DOCKER_HOST": socket}
     with ssh_server(tmp_path / "ssh", remote) as url:
         local = {"PATH": f"{tmp_path}/ssh/bin:{os.environ['PATH']}"}

@@ -1,15 +1,13 @@
-"""Readers, previews and containers get no secret of a stack that runs on real engines."""
+"""Readers and previews get no secret of a stack that runs on real engines."""
 
-import json
 import subprocess
 from pathlib import Path
 
 import pytest
 
 from tests.support.planted_secrets import KINDS, MARKER, STACK, giveaways, plant, reading_requests
-from tools.lab.cluster import MANAGER, Cluster, lean, wait_for
+from tools.lab.cluster import MANAGER, Cluster, wait_for
 from tools.lab.host import ROOT, environment
-from tools.workloads.deploying_machines import manager
 
 
 def fetched(cluster: Cluster, token: str, method: str, address: str) -> str:
@@ -63,35 +61,3 @@ def test_no_log_event_or_report_gives_away_a_secret(cluster: Cluster, tmp_path: 
                 cluster.stack(verb, STACK, env=reader)
     finally:
         cluster.stack("token", "rm", "reader", "branches")
-
-
-def project(directory: Path, *mounts: str) -> Path:
-    directory.mkdir(exist_ok=True)
-    web = {"image": lean()["image"], "volumes": mounts}
-    (directory / "compose.yaml").write_text(json.dumps({"services": {"web": web}}))
-    return directory
-
-
-@pytest.mark.variant(of="test_a_link_does_not_leave_a_written_directory")
-def test_a_container_gets_no_file_of_its_node_through_a_link(cluster: Cluster) -> None:
-    def run(stack: str, script: str) -> str:
-        return cluster.stack("exec", "-T", f"{stack}_web", "sh", "-c", script).stdout
-
-    read = "cat /u/* 2>/dev/null; true"
-    never = "--resolve-image=never"
-    with manager(cluster) as machine:
-        site = project(machine.directory / "site", "./uploads:/u")
-        script = "mkdir uploads; echo logo >uploads/logo; echo seed >uploads/seed; git init -q"
-        script += f"; git add .; echo photo >uploads/photo; echo {MARKER} >password"
-        assert machine.run(site, "sh", "-ec", script).returncode == 0
-        assert "taken over" in machine.deploy(site, never)
-        run("site", "ln -s ../password /u/link; ln -sf ../password /u/logo")
-        cdn = project(machine.directory / "cdn", "../site/uploads:/u:ro")
-        assert "a container may have made" in machine.deploy(cdn, never)
-        assert run("cdn", read) == "photo\nseed\n"
-        machine.deploy(site, never, "--overwrite", "./uploads/logo")
-        assert run("site", read) == "photo\nseed\n"
-        project(site, "./uploads:/u:ro")
-        assert "only its committed files" in machine.deploy(site, never, "--preview", "site-pr")
-        assert run("site-pr", read) == "seed\n"
-        cluster.stack("rm", "--preview", "site-pr")

@@ -1,7 +1,6 @@
 """Deploy tokens with both clients, over TLS without a certificate, on real engines."""
 
 import json
-import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -20,40 +19,6 @@ def directory(cluster: Cluster) -> Iterator[Path]:
     """A pipeline's directory with the authority's certificate; the manager serves on TCP."""
     with accepting_tokens(cluster) as made:
         yield made
-
-
-@pytest.mark.variant(of="test_a_party_can_do_what_its_row_says")
-def test_a_token_without_wide_permissions_runs_a_file_with_harmless_lines(
-    cluster: Cluster, directory: Path
-) -> None:
-    stack = str(Path(".venv/bin/stack").absolute())
-    server = {
-        **idle(**QUICK),
-        "ports": ["222:22"],
-        "cap_drop": ["ALL"],
-        "cap_add": ["CHOWN", "DAC_OVERRIDE"],
-        "volumes": ["/etc/localtime:/zone:ro", "cache:/cache"],
-    }
-    cache = {"driver_opts": {"type": "tmpfs", "device": "tmpfs", "o": "size=1m"}}
-    content = {"services": {"server": server}, "volumes": {"cache": cache}}
-    file = cluster.compose_file(content)
-    made = cluster.stack("token", "create", "forge", "--stack", "forge", "--allow=exec", "-c", file)
-    assert "Granted: --stack forge --allow exec --allow port=222\n" in made.stderr
-    pipeline = Pipeline(cluster, directory, made.stdout.strip())
-    deploy = (stack, "deploy", "--stable", "0", "--resolve-image", "never", "forge", "-c")
-    pipeline.ok(*deploy, file)
-
-    mounts = pipeline.ok(stack, "run", "--rm", "-T", "forge_server", "cat", "/proc/mounts")
-    assert re.search(r" /zone \S+ ro,", mounts), mounts
-    assert " /cache tmpfs " in mounts
-
-    server["volumes"].append("/usr/share/zoneinfo/Nowhere:/nowhere:ro")
-    pipeline.refused("Nowhere", *deploy, cluster.compose_file(content), "--dry-run")
-
-    cluster.stack("token", "revoke", "forge", "--allow", "port=222")
-    pipeline.refused("--allow port=222", stack, "service", "scale", "forge_server=2")
-    cluster.wait_running("forge_server", 1)
-    cluster.stack("token", "rm", "forge")
 
 
 def test_a_token_deploys_only_its_own_stack(cluster: Cluster, directory: Path) -> None:

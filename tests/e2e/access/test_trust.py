@@ -218,7 +218,10 @@ VARIANTS = {
     "the certificate of a demoted manager, or of one from before `--force-new-cluster`": pytest.mark.variant(
         of="test_the_state_decides_who_is_a_manager"
     ),
-    "the manager join token": pytest.mark.variant(of="test_recorded_commands_have_the_same_result"),
+    "the manager join token": pytest.mark.variant(of="test_a_worker_is_promoted_and_demoted"),
+    "a deploy token with `--allow`": pytest.mark.variant(
+        of="test_a_setting_that_reaches_beyond_the_container_needs_its_permission"
+    ),
 }
 """Marks of costly rows on which no later one builds."""
 

@@ -1,6 +1,4 @@
-"""A host name goes wherever the data goes; `test_life` has restarts, moves and lost nodes."""
-
-import pytest
+"""A host name goes wherever the data goes; `scripts/soak applications` tries real programs."""
 
 from tools.lab.cluster import Cluster, idle
 from tools.workloads.checkouts import Checkout
@@ -17,9 +15,6 @@ NAMED = {
 VOLUMES = {"data": {"x-stack": {"backups": 1}}}
 
 
-@pytest.mark.variant(
-    of="test_real_applications_keep_their_data_as_under_compose_and_through_moves_and_restores"
-)
 def test_a_host_name_outlives_a_rename_and_comes_with_copies_of_the_data(cluster: Cluster) -> None:
     with laptop(cluster) as machine:
         shop = Checkout(machine, "shop")

@@ -1,17 +1,13 @@
-"""Mounted SQLite files that get no link at first, or cannot get one; `test_life` has the usual case."""
+"""Mounted SQLite files that get no link at first, or cannot get one."""
 
 from collections.abc import Iterator
 
 import pytest
 
 from tools.lab.cluster import Cluster, wait_for
-from tools.workloads.checkouts import Checkout, bind, on, printed_commands
+from tools.workloads.checkouts import Checkout, bind, on
 from tools.workloads.deploying_machines import laptop
 from tools.workloads.sqlite_notes import add_note, notes, notes_service
-
-ANOTHER_RESCUE = pytest.mark.variant(
-    of="test_the_log_of_a_file_that_has_become_a_database_is_rescued_at_a_crash[3]"
-)
 
 
 @pytest.fixture
@@ -30,10 +26,10 @@ def finding(project: Checkout, text: str) -> str:
     return next(one for one in project.findings() if text in one)
 
 
-@pytest.mark.parametrize("host", [3, pytest.param(2, marks=ANOTHER_RESCUE)])
 def test_the_log_of_a_file_that_has_become_a_database_is_rescued_at_a_crash(
-    project: Checkout, host: int
+    project: Checkout,
 ) -> None:
+    host = 3
     cluster = project.cluster
     service = notes_service("./store:/srv/store", database="/srv/store", placement=on(host))
     project.describe({"app": service})
@@ -45,20 +41,6 @@ def test_the_log_of_a_file_that_has_become_a_database_is_rescued_at_a_crash(
     cluster.wait_running("notes_app", 1, without=[container.id])
     assert notes(project) == {"first"}
     assert not [one for one in project.findings() if "SQLite" in one]
-
-
-@ANOTHER_RESCUE
-def test_a_database_that_has_replaced_its_link_is_rescued(project: Checkout) -> None:
-    project.describe({"app": notes_service("./db.sqlite3:/srv/db.sqlite3")})
-    project.deploy()
-    add_note(project, "first")
-    save = "import sqlite3; sqlite3.connect('db.sqlite3').backup(sqlite3.connect('saved'))"
-    project.inside("app", f'cd /srv; python3 -c "{save}"')
-    add_note(project, "second")
-    project.inside("app", "mv /srv/saved /srv/db.sqlite3")
-    [restart] = printed_commands(finding(project, "has a part of the SQLite database"), "restart")
-    project.type(restart)
-    assert notes(project) == {"first"}
 
 
 def test_a_database_whose_log_cannot_be_kept_is_named_and_its_backup_is_incomplete(

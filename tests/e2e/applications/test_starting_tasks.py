@@ -4,10 +4,9 @@ import re
 from ipaddress import IPv4Address
 
 import pytest
-import yaml
 
 from tools.lab.cluster import Cluster, Container, idle, wait_for
-from tools.lab.host import ROOT, LabError
+from tools.lab.host import LabError
 from tools.workloads.checkouts import Checkout, on
 from tools.workloads.deploying_machines import laptop
 
@@ -97,22 +96,3 @@ def test_nobody_reaches_a_task_while_it_reads_a_dump(cluster: Cluster) -> None:
                 page(cluster, client, name)
         cluster.enter(second, "touch", "/tmp/go")
         wait_for("its page", lambda: page(cluster, client, "web"))
-
-
-@pytest.mark.variant(
-    of="test_a_starting_task_is_reached_in_its_network_but_not_in_place_of_a_healthy_one"
-)
-def test_the_manuals_etcd_with_three_replicas_forms_and_comes_back(cluster: Cluster) -> None:
-    section = (
-        (ROOT / "docs/reference/databases.md").read_text().partition("## Replicated databases")[2]
-    )
-    recipe = yaml.safe_load(section.partition("```yaml")[2].partition("```")[0])
-    recipe["services"]["etcd"]["image"] = "stackyard/etcd:1"
-    cluster.load_images("applications")
-    with laptop(cluster) as machine:
-        shop = Checkout(machine, "shop")
-        shop.describe(**recipe)
-        shop.deploy()
-        shop.type("stack exec -T etcd etcdctl put order first")
-        shop.type("stack stop; stack start; stack restart")
-        assert "first" in shop.type("stack exec -T etcd etcdctl get order")

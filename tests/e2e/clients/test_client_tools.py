@@ -8,14 +8,12 @@ import subprocess
 import sys
 import urllib.request
 from collections.abc import Iterator
-from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from tools.lab.client_host import ClientHost
-from tools.lab.cluster import HOSTS, MANAGER, Cluster, wait_for
+from tools.lab.cluster import MANAGER, Cluster, wait_for
 from tools.lab.host import environment
 from tools.lab.programs import missing_tool, tool
 from tools.support.free_port import free_port
@@ -109,80 +107,7 @@ def test_dockerode_works(cluster: Cluster, tmp_path: Path) -> None:
     assert said.splitlines()[-1] == "done"
 
 
-WHO = """
-import http.server, os, socket
-class Who(http.server.BaseHTTPRequestHandler):
-    def do_GET(self):
-        self.send_response(200)
-        self.end_headers()
-        self.wfile.write(f"{socket.gethostname()} {self.headers['X-Forwarded-For']}".encode())
-http.server.ThreadingHTTPServer(("", 8080), Who).serve_forever()
-"""
-
-
-def behind_traefik(cluster: Cluster) -> dict[str, Any]:
-    """Traefik as a service of the stack, with the manager's socket, and servers it is to find."""
-    tools = f"{tool('traefik')}:/tools:ro"
-    socket_of_manager = f"{cluster.lab.host(MANAGER).stackd_socket}:/stackd.sock"
-    options = [
-        *(
-            "--providers.swarm.endpoint=unix:///stackd.sock",
-            "--providers.swarm.network=shop_default",
-        ),
-        *("--providers.swarm.exposedByDefault=false", "--providers.swarm.refreshSeconds=1"),
-        *("--entryPoints.web.address=:80", "--log.level=DEBUG", "--global.checkNewVersion=false"),
-    ]
-    labels = {
-        "traefik.enable": "true",
-        "traefik.http.routers.web.rule": "PathPrefix(`/`)",
-        "traefik.http.services.web.loadbalancer.server.port": "8080",
-    }
-    return {
-        "traefik": {
-            "image": IMAGE,
-            "command": ["/tools/bin/traefik", *options],
-            "volumes": [tools, socket_of_manager],
-            "ports": ["80:80"],
-            "deploy": {"placement": {"constraints": ["node.role == manager"]}},
-        },
-        "web": {
-            "image": IMAGE,
-            "command": ["python3", "-c", WHO],
-            "deploy": {"replicas": 3, "labels": labels},
-        },
-    }
-
-
-@pytest.mark.variant(of="test_dockers_client_can_do_everything_through_a_follower")
-def test_traefik_finds_tasks_and_passes_the_clients_address(cluster: Cluster) -> None:
-    """At any node, through the published port and Traefik, to tasks on all hosts in turn."""
-    cluster.deploy("shop", behind_traefik(cluster))
-    script = (
-        "import sys, urllib.request as u; print(u.urlopen(sys.argv[1], timeout=5).read().decode())"
-    )
-    with ClientHost(cluster.lab).plugged_in() as client:
-
-        def asked(host: int) -> tuple[str, str]:
-            done = client.run(sys.executable, "-c", script, f"http://{cluster.address(host)}/")
-            name, _, visitor = done.stdout.strip().partition(" ")
-            return name, visitor
-
-        def tasks_are_found(host: int) -> bool:
-            wanted = {c.id[:12] for c in cluster.containers("shop_web")}
-            return {asked(host) for _ in range(6)} == {(name, client.address) for name in wanted}
-
-        cluster.wait_running("shop_web", 3)
-        for host in HOSTS:
-            wait_for(f"all tasks through h{host}", partial(tasks_are_found, host))
-        cluster.stack("service", "scale", "shop_web=1")
-        cluster.wait_running("shop_web", 1)
-        wait_for("the one that is left", partial(tasks_are_found, 3))
-    logs = cluster.docker("service", "logs", "shop_traefik").stdout
-    assert "Provider connection established with docker" in logs
-    assert " ERR " not in logs
-
-
-@pytest.mark.variant(of="test_recorded_commands_have_the_same_result")
+@pytest.mark.variant(of="test_docker_pys_own_tests_pass")
 def test_prometheus_discovers_nodes_services_and_tasks(cluster: Cluster, tmp_path: Path) -> None:
     program = tool("prometheus") / "usr/bin/prometheus"
     host = endpoint(cluster)

@@ -1,15 +1,6 @@
-"""Docker's own clients work against a manager's socket, and get clear errors from a worker."""
+"""Docker's own client works against a manager's socket, and gets clear errors from a worker."""
 
-import contextlib
-import json
-from collections.abc import Iterator
-
-import docker
-import pytest
-from docker.errors import APIError, NotFound
-from docker.types import ServiceMode
-
-from tools.lab.cluster import MANAGER, WORKERS, Cluster, idle, wait_for
+from tools.lab.cluster import WORKERS, Cluster, wait_for
 
 HELLO = "compose_examples/hello/docker-compose.yml"
 IMAGE = "stackyard/test:1"
@@ -63,30 +54,6 @@ def test_an_unchanged_stack_needs_no_update_with_either_client(cluster: Cluster)
         cluster.wait_running("hello_web", 3)
 
 
-@pytest.mark.variant(of="test_an_update_replaces_two_tasks_at_a_time_with_a_delay")
-def test_the_docker_cli_scales_and_waits_for_running_tasks(cluster: Cluster) -> None:
-    cluster.docker("service", "create", "--name", "web", "--detach", "--network", "host", IMAGE)
-    cluster.docker("service", "scale", "web=3")
-    assert len(cluster.containers("web")) == 3
-    before = cluster.container_ids("web")
-    cluster.docker(
-        *("service", "update", "--detach", "--env-add", "A=b", "--update-parallelism", "0", "web")
-    )
-    containers = cluster.wait_running("web", 3, without=before)
-    assert all("A=b" in cluster.inspect(c)["Config"]["Env"] for c in containers)
-    cluster.docker("service", "rm", "web")
-
-
-def test_containers_get_their_complete_input_and_return_their_output(cluster: Cluster) -> None:
-    text = "".join(f"line {number}\n" for number in range(20_000))
-    for host in (MANAGER, WORKERS[0]):
-        said = cluster.docker("run", "-i", "--rm", IMAGE, "cat", host=host, stdin=text)
-        assert said.stdout == text
-        assert said.stderr == ""
-    ended = cluster.docker("run", "--rm", IMAGE, "sh", "-c", "echo no >&2; exit 7", code=7)
-    assert ended.stderr == "no\n"
-
-
 def test_a_worker_serves_its_engine_and_refuses_cluster_commands(
     cluster: Cluster,
 ) -> None:
@@ -105,70 +72,3 @@ def test_a_worker_serves_its_engine_and_refuses_cluster_commands(
     _, managers = refused.stderr.splitlines()
     assert managers.startswith("The managers are ")
     assert "stack -H ssh://root@" in managers
-
-
-@contextlib.contextmanager
-def sdk(cluster: Cluster, host: int) -> Iterator[docker.DockerClient]:
-    """Docker's Python SDK against a host's stackd."""
-    client = docker.DockerClient(base_url=f"unix://{cluster.lab.host(host).stackd_socket}")
-    with contextlib.closing(client):
-        yield client
-
-
-@pytest.mark.variant(of="test_docker_pys_own_tests_pass")
-def test_the_python_sdk_creates_scales_and_removes_a_service(cluster: Cluster) -> None:
-    with sdk(cluster, MANAGER) as client:
-        assert sorted(node.attrs["Description"]["Hostname"] for node in client.nodes.list()) == [
-            "h1",
-            "h2",
-            "h3",
-        ]
-        assert client.services.list() == []
-        made = client.services.create(  # type: ignore[no-untyped-call]
-            IMAGE, name="web", mode=ServiceMode("replicated", 1), networks=["host"]
-        )
-        assert [service.id for service in client.services.list()] == [made.id]
-        cluster.wait_running("web", 1)
-        made.reload()
-        assert made.scale(2)
-        cluster.wait_running("web", 2)
-        assert {task["DesiredState"] for task in made.tasks({"desired-state": "running"})} == {
-            "running"
-        }
-        made.reload()
-        made.update(env=["A=b"], fetch_current_spec=True)
-        wait_for(
-            "the update to be over",
-            lambda: all(
-                "A=b" in cluster.inspect(c)["Config"]["Env"] for c in cluster.containers("web")
-            ),
-        )
-        made.remove()
-        with pytest.raises(NotFound):
-            client.services.get(made.id)  # type: ignore[no-untyped-call]
-        assert client.containers.run(IMAGE, ["echo", "local"], remove=True) == b"local\n"
-    wait_for("the containers to stop", lambda: not cluster.containers("web"))
-
-
-def test_a_worker_refuses_cluster_calls_of_the_python_sdk(cluster: Cluster) -> None:
-    with sdk(cluster, WORKERS[0]) as client:
-        with pytest.raises(APIError) as caught:
-            client.services.list()
-        assert caught.value.status_code == 503
-        assert WORKER_SAYS in str(caught.value.explanation)
-        assert client.info()["Swarm"]["LocalNodeState"] == "active"
-        assert client.containers.list() == []
-
-
-def test_docker_ps_shows_a_task_on_its_host(cluster: Cluster) -> None:
-    web = {**idle(placement={"constraints": ["node.hostname==h3"]}), "image": "stackyard/hello:1"}
-    cluster.deploy("hello", {"web": web})
-    [container] = cluster.containers("hello_web")
-    shown = cluster.docker("ps", "--format", "{{json .}}", host=3).stdout.splitlines()
-    [row] = [json.loads(line) for line in shown]
-    assert row["Names"].startswith("hello_web.")
-    assert row["Names"].endswith(container.task)
-    logs = ("logs", container.id)
-    wait_for("its log", lambda: "listens on port 8080" in cluster.docker(*logs, host=3).stdout)
-    inside = cluster.docker("exec", container.id, "hostname", host=3).stdout
-    assert inside.strip() == container.id[:12]

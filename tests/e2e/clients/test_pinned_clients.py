@@ -1,7 +1,5 @@
 """A pipeline that has pinned the last release's client does not end backups and domains in silence."""
 
-import pytest
-
 from tools.lab.cluster import Cluster, lean
 from tools.lab.programs import released_client
 from tools.workloads.checkouts import AT_ONCE, Checkout
@@ -40,21 +38,3 @@ def test_the_last_releases_client_keeps_backups_and_domains_unless_told(cluster:
 
         project.write({"compose.stackyard.yaml": OVERRIDE.replace("backups: 1", "backups: 0")})
         deploy(CAREFUL)
-
-
-@pytest.mark.variant(of="test_only_the_files_own_words_end_backups")
-def test_the_mount_of_a_path_can_end_its_backups(cluster: Cluster) -> None:
-    def describe(**keys: int) -> None:
-        mount = {"type": "bind", "source": "./rows", "target": "/rows", "x-stack": keys}
-        project.describe({"db": {**lean(), "volumes": [mount]}})
-
-    with laptop(cluster) as machine:
-        project = Checkout(machine, "paths")
-        deploy = f"stack deploy {AT_ONCE}"
-        project.write({"rows/first": "1"})
-        describe(backups=2)
-        project.type(deploy)
-        describe()
-        assert "write `backups: 1`" in project.type(deploy, code=1)
-        describe(backups=0)
-        project.type(deploy)

@@ -155,6 +155,7 @@ def replay(
 
 @pytest.mark.timeout(LIMIT_S)
 @pytest.mark.usefixtures("images", "three_managers")
+@pytest.mark.variant(of="test_docker_pys_own_tests_pass")
 def test_recorded_commands_have_the_same_result(cluster: Cluster, directory: Path) -> None:
     commands: list[dict[str, Any]] = RECORDED["commands"]
     alone = [c for c in commands if c["name"].startswith(ALONE) or c["name"] == LEAVING]

@@ -1,18 +1,12 @@
 """Docker's client enters tasks on other nodes through any manager."""
 
-import contextlib
-import gc
 import json
 import re
-import socket
 import subprocess
-import time
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
-from typing import Any
 
-import docker
 import pytest
 
 from tests.support.terminal_session import TerminalSession
@@ -188,132 +182,3 @@ def test_our_client_finds_tasks_by_their_short_names(
     entries = cluster.rows("audit", "--limit", "3")
     assert json.dumps(entries[0]).count("web")
     assert {entry["Action"] for entry in entries} >= {"container exec", "container cp"}
-
-
-@pytest.mark.variant(of="test_all_replicas_get_a_file_unless_one_is_chosen")
-def test_a_copy_to_a_service_reaches_its_tasks_on_all_nodes(
-    cluster: Cluster, tasks: dict[int, str], tmp_path: Path
-) -> None:
-    (tmp_path / "for-all").write_text("hello")
-    cluster.stack("cp", str(tmp_path / "for-all"), "web:/tmp/")
-    assert len(tasks) > 1
-    for host in tasks:
-        assert cluster.stack("exec", f"web.h{host}", "cat", "/tmp/for-all").stdout == "hello"
-    refused = cluster.stack("exec", "web.h9", "true", code=1)
-    assert "no task web.h9 runs" in refused.stderr
-
-
-@pytest.mark.variant(of="test_a_directory_or_its_contents_are_copied")
-def test_files_are_copied_in_the_same_way_as_by_dockers_client(
-    cluster: Cluster, tasks: dict[int, str], tmp_path: Path
-) -> None:
-    """Each case is done by both clients, with a container and a local directory for each."""
-    source = tmp_path / "source"
-    (source / "inner").mkdir(parents=True)
-    (source / "file").write_text("content")
-    (source / "file").chmod(0o640)
-    (source / "inner" / "link").symlink_to("../file")
-    there = [tasks[host] for host in (FOLLOWER, WORKER)]
-    names = [*zip(("docker", "stack"), there, strict=True)]
-    for client, container in names:
-        run = getattr(cluster, client)
-        run("exec", container, "sh", "-c", "mkdir -p /to/dir; echo old >/to/old")
-        codes = [
-            run("cp", str(source / one), f"{container}:/to/{target}", code=None).returncode
-            for one, target in (
-                ("file", "dir"),
-                ("file", "old"),
-                ("file", "new"),
-                ("file", "missing/"),
-                ("inner", "dir"),
-                ("inner", "made"),
-                ("inner/.", "contents"),
-                ("inner", "old"),
-                ("nothing", "dir"),
-            )
-        ]
-        assert codes == [0, 0, 0, 1, 0, 0, 0, 1, 1], client
-        local = tmp_path / client
-        (local / "dir").mkdir(parents=True)
-        (local / "old").write_text("old")
-        codes = [
-            run("cp", f"{container}:/to/{one}", str(local) + target, code=None).returncode
-            for one, target in (
-                ("new", "/dir"),
-                ("new", "/old"),
-                ("new", "/named"),
-                ("new", "/missing/"),
-                ("made", "/dir"),
-                ("made", "/made"),
-                ("dir/.", "/dir"),
-                ("made", "/old"),
-                ("nothing", "/dir"),
-            )
-        ]
-        assert codes == [0, 0, 0, 1, 0, 0, 0, 1, 1], client
-    listing = "cd /to; find . | sort; sha256sum $(find . -type f | sort); stat -c '%a %n' new dir"
-    seen = [cluster.docker("exec", one, "sh", "-c", listing).stdout for one in there]
-    assert seen[0] == seen[1]
-    assert _tree(tmp_path / "docker") == _tree(tmp_path / "stack")
-
-
-def _tree(directory: Path) -> dict[str, tuple[int, str]]:
-    """Return mode and content of everything in a directory."""
-    return {
-        str(path.relative_to(directory)): (
-            path.lstat().st_mode,
-            str(path.readlink())
-            if path.is_symlink()
-            else path.read_text()
-            if path.is_file()
-            else "",
-        )
-        for path in sorted(directory.rglob("*"))
-    }
-
-
-@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
-@pytest.mark.variant(of="test_commands_have_equal_results_on_local_and_remote_tasks")
-def test_the_python_sdk_can_enter_a_remote_task(cluster: Cluster, tasks: dict[int, str]) -> None:
-    url = f"unix://{cluster.lab.host(FOLLOWER).stackd_socket}"
-    with contextlib.closing(docker.DockerClient(base_url=url)) as client:
-        container = client.containers.get(tasks[WORKER][:12])
-        code, output = container.exec_run(["sh", "-c", "echo out; exit 4"])
-        assert (code, output) == (4, b"out\n")
-        code, (out, err) = container.exec_run(["sh", "-c", "echo out; echo err >&2"], demux=True)
-        assert (code, out, err) == (0, b"out\n", b"err\n")
-        made = client.api.exec_create(container.id, "cat", stdin=True)
-        opened: Any = client.api.exec_start(made["Id"], socket=True)
-        raw = opened._sock
-        raw.sendall(b"typed")
-        raw.shutdown(socket.SHUT_WR)
-        assert b"typed" in opened.read()
-        opened._response.close()
-        opened.close()
-        raw.close()
-        assert container.logs(stdout=True, stderr=False).startswith(b"started\n")
-        stats: Any = container.stats(stream=False)
-        assert stats["pids_stats"]["current"] > 0
-        stat: Any
-        chunks, stat = container.get_archive("/etc/hostname")
-        assert stat["name"] == "hostname"
-        assert b"".join(chunks)
-    gc.collect()  # the SDK leaves sockets of commands open, and no other test is to be blamed
-
-
-@pytest.mark.variant(of="test_attach_passes_on_keys_and_signals")
-def test_attached_clients_get_the_output_of_a_task(cluster: Cluster, tasks: dict[int, str]) -> None:
-    target = f"unix://{cluster.lab.host(FOLLOWER).stackd_socket}"
-    env = {**environment(), "DOCKER_CONFIG": cluster.docker_config}
-    for command in (
-        ("docker", "-H", target, "attach", "--no-stdin", tasks[FOLLOWER]),
-        ("docker", "-H", target, "attach", "--no-stdin", tasks[WORKER]),
-        (str(ROOT / ".venv/bin/stack"), "-H", target, "attach", "web.h3"),
-    ):
-        container = tasks[FOLLOWER if tasks[FOLLOWER] in command else WORKER]
-        with subprocess.Popen(command, env=env, stdout=subprocess.PIPE, text=True) as attached:
-            assert attached.stdout is not None
-            time.sleep(3)
-            cluster.docker("kill", "-s", "HUP", container)
-            assert attached.stdout.readline() == "hung up\n"
-            attached.kill()

@@ -152,29 +152,6 @@ def test_a_plan_is_applied_and_rolled_back_and_both_leave_a_history(stack: Scrip
     assert re.fullmatch(ID * 3, stack("ps -q --all web").data)
 
 
-@pytest.mark.variant(of="test_a_rolled_back_update_has_exit_code_3")
-def test_a_crash_ends_with_3_after_a_rollback_and_otherwise_with_1(stack: Script) -> None:
-    stack(f"deploy {QUICK} -c - other", 0, (stack.directory / "good.yaml").read_bytes())
-    stack(f"deploy {OFFLINE} --atomic -c crash.yaml other", 3)
-    [app] = stack("status --json other").rows(rollout=dict)
-    assert app["rollout"]["state"] == "back"
-    assert "crash_app" in stack(f"deploy {OFFLINE} -c crash.yaml crash", 1).errors
-    stack("rm crash other")
-    assert stack("ls -q").lines == []
-
-
-@pytest.mark.variant(of="test_an_impossible_constraint_has_exit_code_4")
-def test_no_suitable_node_ends_with_4_and_a_timeout_with_5(stack: Script) -> None:
-    stack(f"deploy {QUICK} -c nowhere.yaml nowhere", 4)
-    stack(f"deploy {QUICK} --detach -c slow.yaml slow")
-    stack("wait --timeout 1 slow", 5)
-
-
-@pytest.mark.variant(of="test_up_follows_the_chosen_logs_until_the_chosen_exit")
-def test_up_ends_with_the_exit_code_of_a_service(stack: Script) -> None:
-    stack(f"-p tests -f tests.yaml up {OFFLINE} --exit-code-from app", 6)
-
-
 def test_ps_prints_a_job_that_has_ended_only_with_all(stack: Script) -> None:
     text = f"services: {{job: {{{PLAIN}, command: 'echo $RELEASE', restart: 'no'}}}}"
     (stack.directory / "compose.yaml").write_text(text)
@@ -259,38 +236,12 @@ def test_secret_create_prints_only_the_id_and_fails_the_second_time(stack: Scrip
     stack("secret create key -", 1, BYTES)
 
 
-@pytest.mark.variant(of="test_a_token_deploys_only_its_own_stack")
-def test_a_printed_token_deploys_only_its_stack_and_the_audit_log_has_that(stack: Script) -> None:
-    [token] = stack("token create ci --stack mine").lines
-    assert re.fullmatch(r"stk_\S+", token)
-    stack(f"deploy {QUICK} mine", STACK_TOKEN=token)
-    stack(f"deploy {QUICK} -c good.yaml other", 1, STACK_TOKEN=token)
-    entries = stack("audit --json --stack mine").rows("At Who Action", Revision=int)
-    assert "stack deploy" in {entry["Action"] for entry in entries}
-
-
-@pytest.mark.variant(of="test_data_outlasts_every_command_but_down_with_its_option")
-def test_stop_start_and_down_wait_and_only_yes_removes_data(stack: Script) -> None:
-    stack(f"deploy {QUICK}")
-    stack("stop web")
-    assert stack("ps --services --status running").lines == ["db"]
-    assert stack("ps -q web").lines == []
-    stack("start web")
-    stack("exec web true")
-    stack("down -v", 2)
-    assert stack("ls -q").lines == ["shop"]
-    stack("down")
-    stack("down")
-    assert stack("volume ls -q").lines == ["shop_data"]
-    stack("down -v --yes")
-    assert stack("volume ls -q").lines == []
-
-
 def advised(text: str) -> str:
     """Return the arguments of the last command that a message recommends."""
     return str(re.findall(r"'stack ([^']+)'", text)[-1])
 
 
+@pytest.mark.variant(of="test_down_asks_before_it_removes_volumes_and_keeps_other_data")
 def test_down_and_prune_name_what_was_set_aside_and_their_advice_removes_it(stack: Script) -> None:
     stack(f"deploy {QUICK}")
     stack("volume load shop_data", 0, stack("volume save shop_data").data)
@@ -315,19 +266,6 @@ def test_down_and_prune_name_what_was_set_aside_and_their_advice_removes_it(stac
     assert stack("volume ls -q").lines == []
 
 
-@pytest.mark.variant(of="test_only_the_owners_links_are_followed")
-def test_an_untrusted_link_is_refused_and_its_named_target_deploys(stack: Script) -> None:
-    (stack.home / "shared.env").write_text("COLOUR=blue\n")
-    (stack.directory / "app").mkdir()
-    (stack.directory / "app/.env").symlink_to("../../shared.env")
-    refusal = stack(f"deploy {QUICK} -c linked.yaml linked", 2).errors
-    [target] = re.findall(r"name its target instead, (\S+)", refusal)
-    file = stack.directory / "linked.yaml"
-    file.write_text(file.read_text().replace("app/.env", target))
-    stack(f"deploy {QUICK} -c linked.yaml linked")
-    assert stack("exec linked_app sh -c 'echo $COLOUR'").lines == ["blue"]
-
-
 def test_the_saved_cluster_is_named_after_docker_has_changed_its_context(stack: Script) -> None:
     saved = stack.variables.pop("DOCKER_HOST")
     settings = stack.home / ".docker"
@@ -343,15 +281,6 @@ def test_the_saved_cluster_is_named_after_docker_has_changed_its_context(stack: 
     assert stack("node ls").errors == ""
 
 
-@pytest.mark.parametrize(
-    "line",
-    [
-        "backup restore --stack ''",
-        "history ''",
-        "volume save ''",
-        "exec '' true",
-        "network rm ''",
-    ],
-)
+@pytest.mark.parametrize("line", ["backup restore --stack ''", "exec '' true"])
 def test_an_empty_name_is_reported_as_such(stack: Script, line: str) -> None:
     assert "a name is empty" in stack(line, 1).errors

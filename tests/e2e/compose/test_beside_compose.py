@@ -1,5 +1,7 @@
 """A deployment is rehearsed while the real Compose runs the project, and follows its end."""
 
+import pytest
+
 from tools.lab.cluster import MANAGER, Cluster, wait_for
 from tools.lab.programs import tool
 from tools.workloads.checkouts import AT_ONCE, Checkout
@@ -18,6 +20,7 @@ SERVICES = {
 }
 
 
+@pytest.mark.variant(of="test_the_commands_of_a_readme_have_the_results_of_docker_compose")
 def test_a_preview_names_what_compose_holds_and_the_switch_warns_of_no_writer(
     cluster: Cluster,
 ) -> None:

@@ -13,7 +13,7 @@ import pytest
 from tools.lab.cluster import MANAGER, Cluster, wait_for
 from tools.lab.host import ROOT
 from tools.workloads.compose_projects import failures, projects
-from tools.workloads.deploying_machines import Machine, laptop, manager, pipeline
+from tools.workloads.deploying_machines import Machine, laptop
 
 PORT = 8086
 OFFICIAL = {"nginx": "nginx:1.27-alpine", "postgres": "postgres:15", "python": "python:3.11"}
@@ -27,23 +27,7 @@ def check(machine: Machine, names: str) -> None:
 
 def test_projects_run_from_a_machine_that_is_no_node(cluster: Cluster) -> None:
     with laptop(cluster) as machine:
-        check(machine, "media bookmarks wiki checkout issuer access films inference escape")
-
-
-@pytest.mark.variant(of="test_projects_run_from_a_machine_that_is_no_node")
-def test_projects_run_from_a_manager(cluster: Cluster) -> None:
-    with manager(cluster) as machine:
-        check(machine, "certificates gateway assets")
-
-
-@pytest.mark.variant(of="test_projects_run_from_a_machine_that_is_no_node")
-def test_projects_run_where_token_and_nodes_forbid_bind_mounts(cluster: Cluster) -> None:
-    names = "landing forms plugins"
-    with pipeline(cluster, names.split()) as machine:
-        check(machine, names)
-        with manager(cluster) as node:  # has the directory, and may not mount it
-            check(node, "vault")
-            assert not (node.directory / "vault/vw-data").exists()
+        check(machine, "media bookmarks wiki access")
 
 
 def clone(machine: Machine, place: str) -> Path:
@@ -124,37 +108,4 @@ def test_the_example_keeps_its_data_whatever_is_deployed_from_a_laptop(cluster: 
         machine.deploy(second)
         visitor.visit("removed")
         assert not (second / "data").exists()
-        cluster.stack("rm", "notes")
-
-
-@pytest.mark.variant(of="test_after_a_trial_from_a_laptop_the_server_is_asked_which_data_counts")
-def test_on_a_manager_the_example_goes_on_with_the_data_that_was_there(cluster: Cluster) -> None:
-    with manager(cluster) as machine:
-        provide_official_images(machine)
-        first = clone(machine, "first")
-        # what `docker compose up` and `down` leave behind
-        before = f"""
-            docker run -d --name notes-db --network none --env-file .env -v $PWD/data:/var/lib/postgresql/data \\
-                -v $PWD/initdb:/docker-entrypoint-initdb.d:ro {OFFICIAL["postgres"]}
-            until docker exec notes-db pg_isready -h localhost; do sleep 1; done
-            docker exec notes-db psql -U notes -c "insert into notes (text) values ('old')"
-            docker stop notes-db; docker rm notes-db
-            mkdir uploads; printf old >uploads/old"""
-        done = machine.run(first, "env", "-u", "DOCKER_HOST", "sh", "-ec", before)
-        assert done.returncode == 0, done.stdout
-        visitor = Visitor(cluster, "old")
-        machine.deploy(first)
-        visitor.visit("deployed")
-        assert (first / "uploads/deployed").exists()
-
-        second = clone(machine, "second")
-        edit(second / ".env", "TITLE=Notes", "TITLE=Diary")
-        machine.deploy(second)
-        visitor.visit("from-another-checkout", title="Diary")
-
-        cluster.stack("rm", "notes")
-        with laptop(cluster) as other:
-            other.deploy(clone(other, "third"))
-        visitor.visit("removed")
-        assert (first / "uploads/removed").exists()
         cluster.stack("rm", "notes")

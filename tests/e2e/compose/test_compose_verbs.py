@@ -6,8 +6,6 @@ import subprocess
 from pathlib import Path
 from typing import Any
 
-import pytest
-
 from tests.support.terminal_session import TerminalSession
 from tools.lab.cluster import COMMAND_LIMIT_S, MANAGER, Cluster, lean, wait_for
 from tools.lab.host import ROOT, environment
@@ -84,43 +82,6 @@ def test_the_commands_of_a_readme_have_the_results_of_docker_compose(
             "the volume to go",
             lambda: "'shop_data'" not in str(cluster.api("GET", "/stackyard/volumes")),
         )
-
-
-@pytest.mark.variant(of="test_services_that_were_stopped_twice_return_with_their_replicas")
-def test_services_of_all_modes_stop_after_their_dependents_and_start_again(
-    cluster: Cluster,
-) -> None:
-    slow = ["sh", "-c", "trap 'sleep 2; exit 0' TERM; sleep 9999 & wait"]
-    services: dict[str, Any] = {
-        "db": lean(mode="global"),
-        "agent": {**lean(mode="global"), "depends_on": ["db"], "command": slow},
-        "web": {**lean(replicas=3), "depends_on": ["agent"]},
-        "job": {**lean(), "deploy": {"mode": "replicated-job"}, "command": ["true"]},
-        "cron": {**lean(), "deploy": {}, "x-stack": {"schedule": "0 0 1 1 *"}},
-    }
-    project = ("-p", "shop", "-f", cluster.compose_file({"services": services}))
-    cluster.stack(*project, "up", "-d", "--stable", "0")
-    order = cluster.stack(*project, "stop").stderr.split()[::2]
-    assert order[-2:] == ["shop_agent", "shop_db"]
-    assert not [
-        t for name in services for t in cluster.tasks(f"shop_{name}") if t.state == "running"
-    ]
-    wait_for("the engines' lists to follow", lambda: not cluster.containers())
-    assert "paused" in cluster.stack("service", "runs", "cron").stdout
-    cluster.stack(*project, "wait", "--stable", "0", "--timeout", "30")
-    cluster.stack(*project, "start", "--stable", "0")
-    assert len(cluster.containers()) == 9
-    assert "paused" not in cluster.stack("service", "runs", "cron").stdout
-    cluster.stack(*project, "diff")
-
-    cluster.stack(*project, "stop", "db")  # no other service waits for it
-    cluster.stack(*project, "stop", "agent", "--timeout", "60")
-    cluster.stack(
-        *project, "up", "-d", "--atomic", "--stable", "0", "--timeout", "60", "--no-deps", "agent"
-    )
-    before = cluster.container_ids("shop_web")
-    cluster.stack(*project, "restart", "web", "--stable", "0", "--timeout", "60")
-    assert len(cluster.container_ids("shop_web") - before) == 3
 
 
 def test_a_crashed_service_is_stopped_also_with_an_anonymous_volume(cluster: Cluster) -> None:

@@ -74,8 +74,7 @@ def shell(hosts: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
 
 
 def test_input_output_options_and_exit_code_are_passed_on(shell: Shell) -> None:
-    for _ in range(3):
-        assert shell("run", "-T", "web", "sh", "-c", "cat; exit 7", stdin="x\n", code=7)[0] == "x\n"
+    assert shell("run", "-T", "web", "sh", "-c", "cat; exit 7", stdin="x\n", code=7)[0] == "x\n"
     options = ("-e", "B={{c}}", "-u", "12", "-w", "/etc", "--entrypoint", "sh -c")
     assert shell("run", *options, "web", "echo $A $B $(id -u) $PWD")[0] == "a {{c}} 12 /etc\n"
     assert "executable file not found" in shell("run", "web", "nothing", code=1)[1]

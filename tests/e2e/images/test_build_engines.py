@@ -1,7 +1,6 @@
-"""Engines that cannot reach the client build too: in another namespace, over ssh, and on a node."""
+"""Engines that cannot reach the client build too: in another namespace, and on a node."""
 
 import json
-import os
 import re
 import shutil
 import subprocess
@@ -110,16 +109,10 @@ def exports_since(cluster: Cluster, host: int, since: str) -> str:
     return cluster.lab.enter(host, "docker", "events", *period, "--filter=event=save").stdout
 
 
-OLDER_STORE = pytest.mark.variant(
-    of="test_an_engine_in_another_namespace_sends_only_missing_layers[3]"
-)
-
-
-# In scripts/test the two builders have different image stores.
-@pytest.mark.parametrize("builder", [pytest.param(2, marks=OLDER_STORE), 3])
 def test_an_engine_in_another_namespace_sends_only_missing_layers(
-    cluster: Cluster, laptop: Laptop, tmp_path: Path, builder: int
+    cluster: Cluster, laptop: Laptop, tmp_path: Path
 ) -> None:
+    builder = 3
     import_base(cluster, builder, tmp_path)
     laptop.install_docker()
     laptop.variables["STACK_BUILD_HOST"] = f"unix://{cluster.lab.host(builder).engine_socket}"
@@ -132,28 +125,7 @@ def test_an_engine_in_another_namespace_sends_only_missing_layers(
     assert cluster.lab.engine(builder, "GET", f"/images/json?filters={names}") == []
 
 
-@pytest.mark.variant(of="test_a_laptop_without_docker_builds_on_a_node")
-def test_an_engine_behind_ssh_pushes_through_a_forwarded_port(
-    cluster: Cluster, laptop: Laptop, tmp_path: Path
-) -> None:
-    host = cluster.lab.host(3)
-    import_base(cluster, 3, tmp_path)
-    laptop.install_docker()
-    laptop.install_buildx()
-    login = {"PATH": os.environ["PATH"], "DOCKER_HOST": f"unix://{host.engine_socket}"}
-    with ssh_server(tmp_path / "ssh", login, host.address, network_of(cluster, 3)) as url:
-        laptop.install_ssh(tmp_path / "ssh")
-        laptop.variables["STACK_BUILD_HOST"] = url
-        began = time_of(cluster, 3)
-        assert laptop.deploy("one") > BASE_BYTES
-        assert not exports_since(cluster, 3, began)
-
-        keys = tmp_path / "ssh/authorized"
-        keys.write_text(f"no-port-forwarding {keys.read_text()}")
-        assert "shop-web: pushed" in laptop.stack("image", "push", "shop-web")
-        assert exports_since(cluster, 3, began)
-
-
+@pytest.mark.variant(of="test_an_engine_in_another_namespace_sends_only_missing_layers")
 def test_a_laptop_without_docker_builds_on_a_node(
     cluster: Cluster, laptop: Laptop, tmp_path: Path
 ) -> None:

@@ -1,31 +1,17 @@
-"""The order, options and platforms of builds, with real builders and beside Docker Compose."""
+"""The platforms of builds, with real builders."""
 
-import json
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from tests.unit.stack.engine_server import EngineServer, serving
-from tools.lab.cluster import HOSTS, Cluster
+from tools.lab.cluster import Cluster
 from tools.lab.programs import tool
-from tools.support.small_image import SMALL, busybox_archive, import_small
+from tools.support.small_image import busybox_archive
 
 LAPTOP = 2
 UP = ("up", "-d", "--stable", "0", "--wait-timeout", "60", "app")
-LAYERED = f"""
-services:
-  app:
-    build: {{dockerfile_inline: "FROM layers/base\\nARG WORD\\nRUN echo $$WORD | md5sum >/word"}}
-    depends_on: [between]
-    stop_grace_period: 1s
-  between: {{image: {SMALL}, depends_on: [base], stop_grace_period: 1s}}
-  base:
-    image: layers/base
-    build: {{dockerfile_inline: "FROM {SMALL}\\nCOPY version /version"}}
-    pull_policy: never
-    stop_grace_period: 1s
-"""
 
 
 class Laptop:
@@ -58,69 +44,6 @@ class Laptop:
 @pytest.fixture
 def laptop(cluster: Cluster, tmp_path: Path) -> Laptop:
     return Laptop(cluster, tmp_path)
-
-
-@pytest.mark.variant(of="test_a_project_with_builds_runs_on_all_nodes")
-def test_an_image_gets_the_current_base_and_the_arguments_of_compose(
-    cluster: Cluster, laptop: Laptop, tmp_path: Path
-) -> None:
-    import_small(cluster.lab, *HOSTS)
-    (tmp_path / "compose.yaml").write_text(LAYERED)
-    version = tmp_path / "version"
-    version.write_text("one")
-    laptop.stack(*UP)
-    (app,) = cluster.wait_running("layers_app", 1)
-    assert cluster.enter(app, "cat", "/version").stdout == "one"
-
-    version.write_text("two")
-    words = ("build", "--with-dependencies", "--build-arg", "WORD=canary", "app")
-    laptop.run(str(tool("compose") / "cli-plugins/docker-compose"), *words)
-    of_compose = laptop.read("layers-app", "/version", "/word")
-    version.write_text("three")
-    laptop.stack("build", "-q", "--no-push", "app")
-    assert laptop.read("layers-app", "/version") == "three"
-
-    version.write_text("two")
-    laptop.stack(*words)
-    laptop.stack(*UP)
-    (app,) = cluster.wait_running("layers_app", 1, without=[app.id])
-    assert cluster.enter(app, "cat", "/version", "/word").stdout == of_compose
-    stored = [cluster.api("GET", path) for path in ("/services", "/tasks", "/stackyard/images")]
-    assert "canary" not in json.dumps(stored) + cluster.stack("audit").stdout
-
-    cached = laptop.image("layers-app")["Id"]
-    laptop.stack(*words, "--no-push")
-    assert laptop.image("layers-app")["Id"] == cached
-    laptop.stack(*words, "--no-push", "--no-cache", "--pull", code=1)  # no registry has the base
-    laptop.stack(*words, "--no-push", "--no-cache")
-    assert laptop.image("layers-app")["Id"] != cached
-
-
-CHAINED = """
-services:
-  app:
-    build: {dockerfile_inline: "FROM chained/base\\nCOPY compose.yaml /app"}
-    depends_on: [base]
-  base: {image: chained/base, build: {dockerfile_inline: "FROM scratch\\nCOPY compose.yaml /base"}}
-"""
-
-
-@pytest.mark.variant(of="test_a_build_keeps_the_context_of_its_engine")
-def test_the_selected_builder_of_a_named_context_is_used_and_stays_selected(
-    laptop: Laptop, tmp_path: Path
-) -> None:
-    def typed(line: str, code: int = 0) -> str:
-        return laptop.run(*line.split(), code=code)
-
-    (tmp_path / "compose.yaml").write_text(CHAINED)
-    build = f"stack -H {laptop.manager} build --no-push"
-    typed("docker context create desktop --docker host=unix:///run/docker.sock")
-    typed("docker context use desktop")
-    typed(build)
-    typed("docker buildx create --use --name mine --driver-opt image=127.0.0.1:9/my-builder")
-    assert "my-builder" in typed(f"{build} base", code=1)  # no registry has that image
-    typed(f"{build} --builder default")
-    assert "mine*" in typed("docker buildx ls")
 
 
 FOREIGN = """

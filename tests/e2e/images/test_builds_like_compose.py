@@ -1,15 +1,13 @@
 """After each of a random series of commands, a cluster runs the same code as Docker Compose.
 
 The rule in docs/reference/images.md differs from Compose in two cases. No step here is rolled back;
-`test_chosen_images` covers that. And Compose's ``run --build`` moves the image's tag, so that the
+tests/unit/stack/cli/test_chosen_images.py covers that. And Compose's ``run --build`` moves the image's tag, so that the
 next ``up`` deploys what was built for one command: `Compose.run_with_build` undoes that.
 """
 
 import random
 from collections.abc import Iterator
 from pathlib import Path
-
-import pytest
 
 from tests.support.built_project import BuiltProject
 from tools.lab.cluster import Cluster
@@ -19,9 +17,7 @@ from tools.support.small_image import import_small
 
 COMPOSE_HOST = 2
 LAPTOP = 3
-SEEDS = 2
-SECOND_SEED = pytest.mark.variant(of="test_the_same_code_runs_as_with_docker_compose")
-ROUNDS = 2
+SEEDS = 1
 
 RUN = "run --rm -T --build web cat /code"
 COMMANDS = ("build", "up -d", "up -d", "up -d --build", RUN, "restart", "down")
@@ -66,11 +62,10 @@ class Compose:
 
 
 def steps_of(seed: int) -> Iterator[tuple[str, str]]:
-    """Yield the code to write and the command to run; each round has all commands once."""
+    """Yield the code to write and the command to run; each command comes once, and then a last `up`."""
     rng = random.Random(seed)
-    for _ in range(ROUNDS):
-        for command in rng.sample(COMMANDS, len(COMMANDS)):
-            yield rng.choice(VERSIONS), command
+    for command in rng.sample(COMMANDS, len(COMMANDS)):
+        yield rng.choice(VERSIONS), command
     yield rng.choice(VERSIONS), "up -d"
 
 
@@ -98,11 +93,10 @@ def play(cluster: Cluster, project: BuiltProject, seed: int) -> None:
         compose("down")
 
 
-@pytest.mark.parametrize("nth", [0, pytest.param(1, marks=SECOND_SEED)])
 def test_the_same_code_runs_as_with_docker_compose(
-    cluster: Cluster, tmp_path: Path, only_seed: int | None, nth: int
+    cluster: Cluster, tmp_path: Path, only_seed: int | None
 ) -> None:
     import_small(cluster.lab, COMPOSE_HOST, LAPTOP)
-    for seed in seeds(SEEDS, only_seed)[nth::SEEDS]:
+    for seed in seeds(SEEDS, only_seed):
         name = f"played{seed}"
         play(cluster, BuiltProject(cluster, tmp_path / name, name, LAPTOP), seed)

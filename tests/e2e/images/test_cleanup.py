@@ -12,7 +12,7 @@ from tests.e2e.images.private_registry import (
     image,
     registry,  # noqa: F401 - a fixture
 )
-from tools.lab.cluster import MANAGER, lean, wait_for
+from tools.lab.cluster import MANAGER, wait_for
 from tools.lab.programs import tool
 from tools.support.small_image import SMALL, busybox_archive, import_small
 
@@ -20,9 +20,6 @@ MIB = 1 << 20
 RESERVE = 64 * MIB
 HERE = f"node.hostname==h{MANAGER}"
 IDLE = """CMD ["sh", "-c", "trap 'exit 0' TERM; sleep 100000 & wait"]"""
-ANOTHER_CAUSE = pytest.mark.variant(
-    of="test_a_pull_gets_the_room_of_old_images_but_not_of_those_of_users"
-)
 
 
 @pytest.fixture(scope="module")
@@ -81,14 +78,7 @@ def image_ids(cluster):
     return {one["Id"] for one in cluster.lab.engine(MANAGER, "GET", "/images/json")}
 
 
-def leave_unneeded_image(cluster, registry):  # noqa: F811 - the fixture's value
-    image_id = publish(cluster, registry, "a")
-    run(cluster, image(registry, "a"))
-    cluster.remove_services()
-    wait_for("the container to go", lambda: not cluster.containers(all_states=True))
-    return image_id
-
-
+@pytest.mark.variant(of="test_a_node_removes_its_old_builds_and_their_cache_but_not_a_users")
 def test_a_pull_gets_the_room_of_old_images_but_not_of_those_of_users(tight, registry):  # noqa: F811
     ids = {tag: publish(tight, registry, tag) for tag in "abcde"}
     tight.docker("pull", image(registry, "a"))
@@ -110,79 +100,12 @@ def test_a_pull_gets_the_room_of_old_images_but_not_of_those_of_users(tight, reg
     assert tight.inspect(container)["Image"] == ids["d"]
 
 
-@pytest.mark.variant(of="test_a_prune_frees_the_layers_when_no_record_can_be_written")
-def test_without_cleanups_a_full_manager_warns_starts_and_prunes_at_once(tight, registry):  # noqa: F811
-    unneeded = leave_unneeded_image(tight, registry)
-    tight.stack("image", "prune", "--automatic", "off")
-    import_image(tight, "large:1", os.urandom(20 * MIB))
-    tight.lab.fill_disk(MANAGER, RESERVE + 18 * MIB)
-    engine = {"STACK_BUILD_HOST": f"unix://{tight.lab.host(MANAGER).engine_socket}"}
-    assert "no space" in tight.stack("image", "push", "large:1", env=engine, code=1).stderr
-    assert unneeded in image_ids(tight)
-
-    def warnings():
-        return tight.stack("cluster", "doctor", "--json", code=None).stdout
-
-    tight.lab.free_disk(MANAGER)
-    tight.lab.fill_inodes(MANAGER, 8000)
-    wait_for("the warning", lambda: "inodes used, most of all by other files" in warnings())
-
-    for number in range(2):
-        tight.lab.kill_stackd(MANAGER)
-        tight.lab.fill_inodes(MANAGER)
-        tight.lab.fill_disk(MANAGER)
-        tight.lab.start_stackd(MANAGER)
-        wait_for("the manager to lead", lambda: tight.api("GET", "/swarm"))
-        for host in tight.hosts:
-            tight.wait_for_node(host, "ready")
-        tight.stack("node", "update", "--label-add", f"start{number}=yes", "h2")
-    assert {"start0", "start1"} <= set(tight.node(2)["Spec"]["Labels"])
-    wait_for("the sessions", lambda: not tight.stack("image", "ls", "--nodes").stderr)
-    tight.lab.fill_disk(MANAGER)
-    pruned = tight.stack("image", "prune", "--yes")
-    assert not pruned.stderr
-    assert unneeded not in image_ids(tight)
-
-
-@ANOTHER_CAUSE
-def test_a_push_gets_the_room_of_the_engines_old_images(tight, registry):  # noqa: F811
-    unneeded = leave_unneeded_image(tight, registry)
-    import_image(tight, "large:1", os.urandom(30 * MIB))
-    tight.lab.fill_disk(MANAGER, RESERVE + 22 * MIB)
-    engine = {"STACK_BUILD_HOST": f"unix://{tight.lab.host(MANAGER).engine_socket}"}
-    tight.stack("image", "push", "large:1", env=engine)
-    assert unneeded not in image_ids(tight)
-
-
-@pytest.mark.parametrize("source", [2, pytest.param(MANAGER, marks=ANOTHER_CAUSE)])
-@pytest.mark.variant(of="test_a_pull_gets_the_room_of_old_images_but_not_of_those_of_users")
-def test_a_backup_gets_the_room_of_old_images(tight, registry, source):  # noqa: F811
-    unneeded = leave_unneeded_image(tight, registry)
-    tight.stack("node", "update", "--availability", "drain", "h3")
-    placement = {"constraints": [f"node.hostname==h{source}"]}
-    db = {**lean(placement=placement), "volumes": ["data:/data"]}
-
-    def deploy(volume):
-        file = tight.compose_file({"services": {"db": db}, "volumes": {"data": volume}})
-        tight.stack("deploy", "--stable", "0", "--resolve-image", "never", "-c", file, "notes")
-
-    deploy({})
-    (container,) = tight.wait_running("notes_db", 1)
-    tight.enter(container, "sh", "-c", f"head -c {40 * MIB} /dev/urandom >/data/rows")
-    tight.lab.fill_disk(MANAGER, RESERVE + 30 * MIB)
-    deploy({"x-stack": {"backups": 1}})
-    tight.stack("backup", "run", "notes_data")
-    assert unneeded not in image_ids(tight)
-
-
-@pytest.mark.parametrize("builder", ["buildkit", pytest.param("classic", marks=ANOTHER_CAUSE)])
-def test_a_node_removes_its_old_builds_and_their_cache_but_not_a_users(tight, tmp_path, builder):
+def test_a_node_removes_its_old_builds_and_their_cache_but_not_a_users(tight, tmp_path):
     lab = tight.lab
     import_small(lab, MANAGER)
     (tmp_path / "config").mkdir()
-    if builder == "buildkit":
-        (tmp_path / "config/cli-plugins").symlink_to(tool("buildx") / "cli-plugins")
-    project = tmp_path / builder
+    (tmp_path / "config/cli-plugins").symlink_to(tool("buildx") / "cli-plugins")
+    project = tmp_path / "built"
     project.mkdir()
     stages = f"FROM {SMALL} AS made\nCOPY page /made\nFROM {SMALL}\nCOPY --from=made /made /page\n"
     (project / "Dockerfile").write_text(stages)
@@ -194,14 +117,13 @@ def test_a_node_removes_its_old_builds_and_their_cache_but_not_a_users(tight, tm
 
     (project / "page").write_bytes(os.urandom(1000))
     docker = ("env", f"DOCKER_CONFIG={tmp_path}/config", "docker")
-    build = ("buildx", "build") if builder == "buildkit" else ("build",)
-    lab.enter(MANAGER, *docker, *build, "--tag", f"by-hand:{builder}", str(project))
+    lab.enter(MANAGER, *docker, "buildx", "build", "--tag", "by-hand:1", str(project))
     before = image_ids(tight) | cache_ids()
     for _ in range(2):
         (project / "page").write_bytes(os.urandom(1000))
         options = ("--build-on", f"h{MANAGER}", "-c", str(project / "compose.yaml"))
         tight.stack("build", *options, env={"DOCKER_CONFIG": f"{tmp_path}/config"})
-    newest = lab.engine(MANAGER, "GET", f"/images/{builder}-web/json")["Id"]
+    newest = lab.engine(MANAGER, "GET", "/images/built-web/json")["Id"]
     left = (image_ids(tight) | cache_ids()) - before - {newest}
     assert len(left) >= 3
 

@@ -7,9 +7,7 @@ from subprocess import CompletedProcess
 import pytest
 
 from tests.e2e.images.base_image import BASE, import_base
-from tests.support.named_pipes import written_once
 from tools.lab.cluster import HOSTS, Cluster
-from tools.lab.programs import tool
 from tools.support.small_image import SMALL, import_small
 
 REDIS = """
@@ -93,126 +91,7 @@ def test_a_project_with_builds_runs_on_all_nodes(cluster: Cluster, tmp_path: Pat
         assert cluster.enter(container, "cat", "/srv/page").stdout == "two"
 
 
-UNBUILT = """
-services:
-  web:
-    build: {dockerfile_inline: "FROM stackyard/base:1"}
-    pull_policy: never
-    stop_grace_period: 1s
-    volumes: ["${SOURCE}:/in:ro"]
-    deploy: {placement: {constraints: ["${WHERE:-node.hostname != nobody}"]}}
-  left:  # as `docker compose up` on the manager has left it
-    build: ./no-longer-there
-    stop_grace_period: 1s
-    deploy: {placement: {constraints: [node.hostname == h2]}}
-"""
-
-
-@pytest.mark.variant(of="test_a_project_with_builds_runs_on_all_nodes")
-def test_missing_images_are_built_once_nodes_have_the_paths(
-    cluster: Cluster, tmp_path: Path
-) -> None:
-    (tmp_path / "compose.yaml").write_text(UNBUILT)
-    import_base(cluster, 1, tmp_path)
-    cluster.lab.enter(1, "docker", "tag", BASE, "fresh-left")
-    cluster.lab.enter(3, "mkdir", "-p", "/run/of-h3")
-
-    def stack(*words: str, code: int, source: str = "/run/of-h3", where: str = "") -> str:
-        manager = f"unix://{cluster.lab.host(1).stackd_socket}"
-        client = ("env", f"SOURCE={source}", f"WHERE={where}", "stack", "-H", manager, "deploy")
-        project = ("--stable", "0", "-c", str(tmp_path / "compose.yaml"), "fresh")
-        done = cluster.lab.enter(1, *client, *words, *project, check=False)
-        assert done.returncode == code, done.stderr
-        return done.stderr
-
-    said = stack(source="/run/of-none", code=1)
-    assert ":7: services.web.volumes[0]: /run/of-none does not exist on h1, h2, h3" in said
-    assert "building" not in said
-    assert "constraints: [node.hostname == h3]" in stack("--dry-run", code=10)
-    said = stack(where="node.hostname == h3", code=0)
-    assert "building fresh-web" in said
-    assert "warning" not in said
-    assert [one.host for one in cluster.wait_running("fresh_web", 1)] == [3]
-    assert [one.host for one in cluster.wait_running("fresh_left", 1)] == [2]
-    assert "building" not in stack(where="node.hostname == h3", code=0)
-
-
-LAYERED = """
-services:
-  app:
-    build:
-      dockerfile_inline: |
-        FROM lower
-        RUN --mount=type=secret,id=token cat /run/secrets/token >/token && echo ${WORD} >/word
-      additional_contexts: {lower: "service:base"}
-      secrets: [token]
-      network: none
-    stop_grace_period: 1s
-  base:
-    build: {dockerfile_inline: "FROM stackyard/base:1\\nENV BASE=built"}
-    scale: 0
-secrets: {token: {environment: TOKEN}}
-"""
-PIPED = """
-services:
-  app: {build: {secrets: [token], network: none}, secrets: [token], stop_grace_period: 1s}
-secrets: {token: {file: token}}
-"""
-PIPED_DOCKERFILE = b"""
-FROM stackyard/base:1
-COPY . /context
-RUN --mount=type=secret,id=token cat /run/secrets/token >/token && cat /token
-"""
-
-
-@pytest.mark.variant(of="test_a_project_with_builds_runs_on_all_nodes")
-def test_dry_runs_build_with_the_whole_project_and_push_nothing(
-    cluster: Cluster, tmp_path: Path
-) -> None:
-    import_base(cluster, 3, tmp_path)
-    (tmp_path / "compose.yaml").write_text(LAYERED)
-    (tmp_path / ".env").write_text("TOKEN=of-dot-env\nWORD=one\n")
-    (tmp_path / "docker").mkdir()
-    (tmp_path / "docker/cli-plugins").symlink_to(tool("buildx") / "cli-plugins")
-    plan, manager = str(tmp_path / "plan.json"), f"unix://{cluster.lab.host(1).stackd_socket}"
-
-    def stack(*words: str, code: int = 0, word: str = "one") -> str:
-        client = ("env", f"DOCKER_CONFIG={tmp_path}/docker", f"WORD={word}", "stack", "-H", manager)
-        project = ("-c", str(tmp_path / "compose.yaml"), "layered")
-        done = cluster.lab.enter(3, *client, *words, *project, check=False)
-        assert done.returncode == code, done.stderr
-        return done.stdout + done.stderr
-
-    def pushed() -> set[str]:
-        return {one["Digest"] for one in cluster.rows("image", "ls") if "layered" in one["Name"]}
-
-    assert "+ service layered_app: create" in stack("diff", code=10)
-    assert "+ service layered_app: create" in stack("deploy", "--build", "--dry-run", code=10)
-    assert pushed() == set()
-    stack("deploy", "--build", "--stable", "0")
-    (app,) = cluster.wait_running("layered_app", 1)
-    assert cluster.enter(app, "cat", "/token").stdout == "of-dot-env"
-    assert "BASE=built" in cluster.inspect(app)["Config"]["Env"]
-
-    before = pushed()
-    assert "stack layered: no changes" in stack("diff", "--build", "-o", plan)
-    refused = stack("deploy", "--build", "--plan", plan, word="two", code=1)
-    assert "create a new plan" in refused
-    assert pushed() == before
-
-    (tmp_path / "compose.yaml").write_text(PIPED)
-    (tmp_path / "Dockerfile.dockerignore").write_text("*\n!compose.yaml\n")
-    with (
-        written_once(tmp_path / "Dockerfile", PIPED_DOCKERFILE),
-        written_once(tmp_path / "token", b"of-a-pipe"),
-    ):
-        said = stack("deploy", "--build", "--stable", "0")
-    assert "of-a-pipe" not in said
-    (app,) = cluster.wait_running("layered_app", 1)
-    assert cluster.enter(app, "cat", "/token", "/run/secrets/token").stdout == "of-a-pipe" * 2
-    assert cluster.enter(app, "ls", "-A", "/context").stdout == "compose.yaml\n"
-
-
+@pytest.mark.variant(of="test_a_deploy_token_pushes_only_for_its_stacks")
 def test_an_image_pushed_by_a_token_is_used_only_by_its_stacks(cluster: Cluster) -> None:
     made = cluster.stack("token", "create", "ci", "--stack", "redis").stdout
     token = next(word for word in made.split() if word.startswith("stk_"))

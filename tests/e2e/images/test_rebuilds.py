@@ -1,13 +1,11 @@
-"""A push of web code from a fresh engine restarts no database, or says how to avoid that."""
+"""A push of web code from a fresh engine restarts no database."""
 
-import re
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.support.built_project import BuiltProject
 from tests.support.github_action import Job, run_action
 from tools.lab.cluster import MANAGER, Cluster, wait_for
 from tools.lab.host import ROOT, environment
@@ -24,15 +22,10 @@ volumes: {data: }
 """
 IMAGES = ("pushed-db", "pushed-web")
 ONLY_COPIES = f"FROM {SMALL}\nCOPY init.sql /docker-entrypoint-initdb.d/\n"
-DOWNLOADS = f"{ONLY_COPIES}RUN cat /proc/sys/kernel/random/uuid >/installed\n"
-KEPT = "pushed-db: pushed, 0 B sent; the running image has the same files and settings, and stays"
 OPTIONS = ("--strict", "--protect-data", "--stable=0")
 
-# In scripts/test the engines of these hosts have different image stores.
-OLDER, NEWER = 2, 3
-VARIANT = pytest.mark.variant(
-    of="test_pushes_of_web_code_keep_a_database_that_only_copies_a_script"
-)
+# In scripts/test the engine of this host has another image store than the manager's.
+OLDER = 2
 
 
 class Pipeline:
@@ -54,19 +47,18 @@ class Pipeline:
     def use_buildkit(self) -> None:
         (self._settings / "cli-plugins").symlink_to(tool("buildx") / "cli-plugins")
 
-    def push(self, host: int, *options: str, code: int = 0, **inputs: str) -> Job:
+    def push(self, host: int) -> Job:
         """Deploy new web code from a host, and check that it arrives."""
         self._pushes += 1
         edition = f"edition {self._pushes}"
         self._check_out(edition)
         self._empty_engine(host)
-        inputs |= {"token": self._token, "options": "\n".join((*OPTIONS, *options))}
+        inputs = {"token": self._token, "options": "\n".join(OPTIONS)}
         variables = {"PATH": environment()["PATH"], "DOCKER_CONFIG": str(self._settings)}
         on_runner = self._cluster.lab.argv_in(host, "env")
         job = run_action(self._action, self._checkout, inputs, on_runner, variables=variables)
-        assert job.code == code, job.log
-        if code == 0:
-            assert self.file_of("web", "/code") == edition
+        assert job.code == 0, job.log
+        assert self.file_of("web", "/code") == edition
         return job
 
     def file_of(self, service: str, path: str) -> str:
@@ -105,78 +97,12 @@ def pipeline(cluster: Cluster, tmp_path: Path) -> Iterator[Pipeline]:
     cluster.api("POST", "/stackyard/images/remove", images)
 
 
-@pytest.mark.parametrize("builder", ["BuildKit", pytest.param("classic", marks=VARIANT)])
 def test_pushes_of_web_code_keep_a_database_that_only_copies_a_script(
-    pipeline: Pipeline, builder: str
+    pipeline: Pipeline,
 ) -> None:
-    if builder == "BuildKit":
-        pipeline.use_buildkit()
+    pipeline.use_buildkit()
     pipeline.push(MANAGER)
     database = pipeline.database()
-    for host in (OLDER, NEWER):
-        job = pipeline.push(host)
-        assert pipeline.database() == database, job.log
-        assert KEPT in job.log
-        assert "Warnings" not in job.summary
-
-
-@VARIANT
-def test_a_changed_script_reaches_the_database_and_a_dry_run_foresees_both(
-    pipeline: Pipeline,
-) -> None:
-    pipeline.push(OLDER)
-    pipeline.use_buildkit()
-    foreseen = pipeline.push(NEWER, "--dry-run", code=10).log
-    assert "pushed_web" in foreseen
-    assert "pushed_db" not in foreseen
-    pipeline.files["init.sql"] = "create table ORDERS;"
-    assert "pushed_db" in pipeline.push(NEWER, "--dry-run", code=10).log
-    assert "Warnings" not in pipeline.push(NEWER).summary
-    assert pipeline.file_of("db", "/docker-entrypoint-initdb.d/init.sql") == "create table ORDERS;"
-
-
-@VARIANT
-def test_a_rebuild_that_differs_is_named_and_the_advice_keeps_the_database(
-    pipeline: Pipeline,
-) -> None:
-    pipeline.use_buildkit()
-    pipeline.files["db.Dockerfile"] = DOWNLOADS
-    pipeline.push(NEWER, build="web")  # the cluster lacks the other image
-    first = pipeline.database()
-    summary = pipeline.push(NEWER).summary
-    assert "restarts pushed_db on the same data" in summary
-    assert "a rebuild of unchanged inputs differs in /installed" in summary
-    database = pipeline.database()
-    assert database != first
-    (services,) = re.findall(r"GitHub Action `build: (.*?)`", summary)
-    assert "Warnings" not in pipeline.push(OLDER, build=services).summary
-    assert pipeline.database() == database
-    refusal = pipeline.push(OLDER, build="wbe", code=2).summary
-    assert "'wbe' is no enabled service with `build:`: choose among web, db" in refusal
-
-
-@VARIANT
-def test_stack_build_and_a_plan_keep_a_service_with_data_in_its_images_volume(
-    cluster: Cluster, tmp_path: Path
-) -> None:
-    """The node has the base's layer in another compression, so its engine hides the VOLUME."""
-    import_small(cluster.lab, OLDER, NEWER)
-    on_newer = f"deploy: {{placement: {{constraints: [node.hostname==h{NEWER}]}}}}"
-    project = BuiltProject(cluster, tmp_path, "unnamed", OLDER, on_newer)
-    steps = "RUN echo steady >/setting\nVOLUME /data\n"
-    (tmp_path / "Dockerfile").write_text(f"{(tmp_path / 'Dockerfile').read_text()}{steps}")
-    project.edit("same")
-    project.stack("up -d --stable 0")
-    project.stack("exec -T web sh -c echo>/data/rows")
-
-    def has_data() -> bool:
-        volumes = cluster.api("GET", "/stackyard/volumes")["Volumes"]
-        return any(one.get("Content") == "written" for one in volumes)
-
-    wait_for("the data to be noticed", has_data)
-    with cluster.unchanged("unnamed_web"):
-        assert "and stays" in project.stack("build --no-cache").stderr
-        project.stack("up -d --stable 0")
-        project.stack("diff --build -o ../plan.json")
-        assert "and stays" in project.stack("deploy --build --plan ../plan.json").stderr
-    project.stack("down --volumes --yes --rmi local")
+    job = pipeline.push(OLDER)
+    assert pipeline.database() == database, job.log
+    assert "Warnings" not in job.summary

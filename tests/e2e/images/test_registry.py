@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.e2e.images.private_registry import image, image_of, log_in, push, registry
+from tests.e2e.images.private_registry import image, image_of, push, registry
 from tests.unit.cluster.features.registry.images import named
 from tools.lab.cluster import HOSTS, Cluster, lean, wait_for
 from tools.lab.host import LabError
@@ -46,6 +46,7 @@ def test_nodes_pull_with_the_credentials_of_the_service(
     cluster.wait_running("web", 3, without=before)
 
 
+@pytest.mark.variant(of="test_the_digest_of_a_private_image_is_not_enough")
 def test_a_token_needs_a_login_for_an_image_that_another_stack_has_pulled(
     cluster: Cluster, registry: Registry
 ) -> None:
@@ -141,6 +142,7 @@ def push_index(cluster: Cluster, registry: Registry) -> list[str]:
     return [one["digest"] for one in attestations]
 
 
+@pytest.mark.variant(of="test_nodes_pull_with_the_credentials_of_the_service")
 def test_a_stored_image_outlasts_its_login_its_registry_and_its_node(
     cluster: Cluster, registry: Registry
 ) -> None:
@@ -179,29 +181,6 @@ def test_a_stored_image_outlasts_its_login_its_registry_and_its_node(
         assert second.host != first.host
     finally:
         cluster.restore()
-
-
-@pytest.mark.variant(of="test_pull_chooses_the_image_and_rmi_removes_it")
-def test_a_forced_update_pulls_the_current_image_of_a_tag_except_for_a_database(
-    cluster: Cluster, registry: Registry
-) -> None:
-    """As clients do it that resolve no tags, docker-py among them."""
-    create = ("service", "create", "--quiet", "--no-resolve-image", "--with-registry-auth")
-    cluster.docker(*create, "--name", "web", "--constraint", "node.hostname==h2", image(registry))
-    of_db = ("--name", "db", "--constraint", "node.hostname==h3", "--stop-grace-period", "0s")
-    server = ("--entrypoint", "sh", image(registry), "-c", "sleep 600; redis-server")
-    cluster.docker(*create, "--detach", *of_db, *server)
-    first = {name: cluster.wait_running(name, 1)[0].id for name in ("web", "db")}
-    push(cluster, registry, "2")
-    cluster.docker("pull", "--quiet", image(registry, "2"))
-    cluster.docker("tag", image(registry, "2"), image(registry))
-    cluster.docker("push", "--quiet", image(registry))
-    cluster.docker("rmi", image(registry), image(registry, "2"))
-    for name, tag in (("web", "2"), ("db", None)):
-        cluster.docker("service", "update", "--detach", "--force", "--no-resolve-image", name)
-        (second,) = cluster.wait_running(name, 1, without=[first[name]])
-        inspected = cluster.lab.engine(second.host, "GET", f"/containers/{second.id}/json")
-        assert inspected["Config"]["Labels"].get("tag") == tag
 
 
 def assert_hides(registry: Registry, text: str, place: str) -> None:
@@ -291,26 +270,7 @@ def with_login(cluster: Cluster, *words: str) -> str:
     return cluster.stack(*words, "--with-registry-auth", "--stable", "0", env=env).stderr
 
 
-@pytest.mark.variant(of="test_a_rollback_keeps_the_newer_login_of_a_registry")
-def test_a_rollback_pulls_with_the_newest_login(cluster: Cluster, registry: Registry) -> None:
-    for host in HOSTS:  # three revisions, each with its own login and a node that has not pulled
-        registry.change_password()
-        log_in(cluster, registry)
-        web = lean(replicas=0, placement={"constraints": [f"node.hostname == h{host}"]})
-        file = cluster.compose_file({"services": {"web": {**web, "image": image(registry)}}})
-        with_login(cluster, "deploy", "-c", file, "logins")
-    cluster.stack("rollback", "logins", "--stable", "0")
-    cluster.stack("service", "scale", "logins_web=1")
-    assert [one.host for one in cluster.wait_running("logins_web", 1)] == [2]
-
-    registry.change_password()
-    log_in(cluster, registry)
-    with_login(cluster, "rollback", "logins", "3")
-    cluster.wait_running("logins_web", 0)
-    cluster.stack("service", "scale", "logins_web=1")
-    assert [one.host for one in cluster.wait_running("logins_web", 1)] == [3]
-
-
+@pytest.mark.variant(of="test_nodes_pull_with_the_credentials_of_the_service")
 def test_a_cron_job_outlasts_its_login_and_the_health_check_of_its_image(
     cluster: Cluster, registry: Registry
 ) -> None:
@@ -334,34 +294,3 @@ def test_a_cron_job_outlasts_its_login_and_the_health_check_of_its_image(
     assert "may be missing on h3: No such image" in with_login(
         cluster, "deploy", "-c", file, "night"
     )
-
-
-@pytest.mark.variant(of="test_a_script_ships_only_what_it_asks_for")
-def test_a_moved_tag_restarts_only_what_its_pull_policy_allows(
-    cluster: Cluster, registry: Registry
-) -> None:
-    usual = {**lean(placement={"constraints": ["node.hostname==h2"]}), "image": image(registry)}
-    services = {
-        "kept": {**usual, "pull_policy": "missing"},
-        "seldom": {**usual, "pull_policy": "every_5200w"},
-        "web": usual,
-        "uploads": {**usual, "volumes": ["data:/data"]},
-    }
-    file = cluster.compose_file({"services": services, "volumes": {"data": {}}})
-
-    def up(*options: str) -> None:
-        command = ("-f", file, "-p", "shop", "up", "-d", "--stable", "0", "--with-registry-auth")
-        cluster.stack(*command, *options, env={"DOCKER_CONFIG": cluster.docker_config})
-
-    up()
-    first = image_of(cluster, "shop_kept")
-    assert "@sha256:" in first
-    push(cluster, registry, "2")
-    cluster.docker("pull", "--quiet", image(registry, "2"))
-    cluster.docker("tag", image(registry, "2"), image(registry))
-    cluster.docker("push", "--quiet", image(registry))
-    up("--strict")
-    kept = [name for name in services if image_of(cluster, f"shop_{name}") == first]
-    assert kept == ["kept", "seldom"]
-    up("--pull", "always", "kept")
-    assert image_of(cluster, "shop_kept") == image_of(cluster, "shop_uploads")

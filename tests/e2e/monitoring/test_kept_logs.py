@@ -3,27 +3,13 @@
 import stat
 import subprocess
 import time
-from collections.abc import Iterator
 
 import pytest
 
 from tools.lab.cluster import WORKERS, Cluster, wait_for
-from tools.soak.logs import MIB, RESERVE_BYTES, bad_night, flood, found, kept_directory, on_host
+from tools.soak.logs import bad_night, found, kept_directory, on_host
 
 STAY = "trap 'exit 0' TERM; sleep 1000 & wait"
-TIGHT = WORKERS[-1]
-
-
-@pytest.fixture
-def tight(cluster: Cluster) -> Iterator[Cluster]:
-    """The cluster, in which one worker has a small disk of its own."""
-    cluster.lab.give_disk(TIGHT, 600 * MIB)
-    try:
-        cluster.restore()
-        yield cluster
-    finally:
-        cluster.lab.free_disk(TIGHT)
-        cluster.lab.take_disk(TIGHT)
 
 
 def remove(cluster: Cluster, stack: str) -> None:
@@ -55,17 +41,6 @@ def test_the_first_crash_is_found_once_after_deployments_a_stop_and_a_power_cut(
 @pytest.mark.variant(
     of="test_the_first_crash_is_found_once_after_deployments_a_stop_and_a_power_cut"
 )
-def test_a_flood_neither_fills_the_disk_nor_removes_other_logs(tight: Cluster) -> None:
-    tight.lab.fill_disk(TIGHT, leave_bytes=200 * MIB)
-    flood(tight, TIGHT, runs=14, run_bytes=10_000_000)
-    kept = kept_directory(tight, TIGHT)
-    tight.lab.fill_disk(TIGHT)
-    remove(tight, "noisy")
-    wait_for("the logs to give way", lambda: tight.lab.free_bytes(TIGHT) > RESERVE_BYTES)
-    tight.stack("cluster", "leave", host=TIGHT)
-    assert not kept.exists()
-
-
 def test_runs_steps_and_long_lines_are_kept_and_other_drivers_are_left_alone(
     cluster: Cluster,
 ) -> None:

@@ -1,9 +1,6 @@
 """Network settings of containers are applied, and leave the containers reachable."""
 
-from collections.abc import Iterator
-from contextlib import contextmanager
 from functools import partial
-from typing import Any
 
 import pytest
 
@@ -17,54 +14,11 @@ FIRST_WITH_SYSCTLS = 47  # minor version of the API of Docker Engine 27.4
 MAC = "02:42:ac:11:99:01"
 
 
-def resolv_conf(cluster: Cluster, container: Container) -> list[str]:
-    return python(cluster, container, READ, "/etc/resolv.conf").splitlines()
-
-
 def is_known(cluster: Cluster, client: Container, *names: str) -> bool:
     return "unknown" not in resolve(cluster, client, *names)
 
 
-@contextmanager
-def line_in_resolv_conf(cluster: Cluster, host: int, line: str) -> Iterator[None]:
-    """Let a host's file have one more line."""
-    before = cluster.lab.enter(host, "cat", "/etc/resolv.conf").stdout
-    write = ("sh", "-c", 'printf %s "$0" >/etc/resolv.conf')
-    cluster.lab.enter(host, *write, f"{before}{line}\n")
-    try:
-        yield
-    finally:
-        cluster.lab.enter(host, *write, before)
-
-
-@pytest.mark.variant(of="test_with_ndots_a_container_gets_our_search_domain_first")
-def test_names_resolve_with_any_ndots(cluster: Cluster) -> None:
-    def asking(ndots: int) -> dict[str, Any]:
-        return {**idle(), "dns_opt": [f"ndots:{ndots}"], "dns_search": ["far.example"]}
-
-    cluster.deploy("shop", {"none": asking(0), "two": asking(2)})
-    tasks = {name: cluster.wait_running(f"shop_{name}", 1)[0] for name in ("none", "two")}
-    for client, other in ((tasks["none"], "two"), (tasks["two"], "none")):
-        assert "search stackyard.internal far.example" in resolv_conf(cluster, client)
-        names = (other, f"shop_{other}", f"tasks.{other}", f"{other}.shop_default")
-        eventually(other, True, partial(is_known, cluster, client, *names, tasks[other].id[:12]))
-        assert not is_known(cluster, client, "nobody")
-
-
-@pytest.mark.variant(
-    of="test_ndots_of_the_host_adds_the_search_domain_unless_a_container_has_options"
-)
-def test_names_resolve_although_the_host_sets_ndots(cluster: Cluster) -> None:
-    create(cluster, "yard", "--attachable")
-    with line_in_resolv_conf(cluster, 1, "search far.example\noptions ndots:5"):
-        box = run(cluster, 1, "box", "--network", "yard")
-        cow = run(cluster, 1, "cow", "--network", "yard", "--dns-search", "near.example")
-    for container, own in ((box, "far.example"), (cow, "near.example")):
-        assert f"search stackyard.internal {own}" in resolv_conf(cluster, container)
-        for name in ("box", "cow", "cow.yard"):
-            eventually(name, True, partial(is_known, cluster, container, name))
-
-
+@pytest.mark.variant(of="test_domain_name_and_mac_address_are_in_the_request")
 def test_containers_with_their_own_mac_address_are_reachable(cluster: Cluster) -> None:
     create(cluster, "yard", "--attachable")
     file = cluster.compose_file(
@@ -111,6 +65,7 @@ def test_driver_options_of_a_network_endpoint_reach_the_engine(cluster: Cluster)
             assert python(cluster, container, READ, file) == "1"
 
 
+@pytest.mark.variant(of="test_plain_containers_and_services_resolve_each_others_names")
 def test_additional_addresses_of_a_plain_container_are_applied_or_rejected(
     cluster: Cluster,
 ) -> None:

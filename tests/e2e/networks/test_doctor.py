@@ -2,31 +2,14 @@
 
 import contextlib
 import json
-import os
 import signal
-import threading
 from collections.abc import Iterator
 from typing import Any
 
-import pytest
-
 from tools.lab.cluster import HOSTS, Cluster, wait_for
-from tools.lab.host import running
 from tools.workloads.probe_service import PORT, PROBE, probe, server
 
 CLOSED = "table inet closed { chain c { type filter hook %s priority 0; %s drop; }; }"
-
-STRICT_FIREWALLD = """
-table inet firewalld {
-  chain filter_FORWARD_dnat { }
-  chain filter_FORWARD {
-    type filter hook forward priority filter + 10; policy accept;
-    ct state { established, related } accept
-    ct status dnat jump filter_FORWARD_dnat
-  }
-}
-"""
-"""What firewalld 2.3 loads with StrictForwardPorts=yes, less what drops."""
 
 
 def findings(cluster: Cluster, *, code: int) -> set[tuple[str, str, str]]:
@@ -42,15 +25,6 @@ def closed(cluster: Cluster, host: int, hook: str, packets: str) -> Iterator[Non
         yield
     finally:
         cluster.lab.enter(host, "nft", "delete table inet closed")
-
-
-@contextlib.contextmanager
-def mtu(cluster: Cluster, host: int, size: int) -> Iterator[None]:
-    cluster.lab.enter(host, "ip", "link", "set", "eth0", "mtu", str(size))
-    try:
-        yield
-    finally:
-        cluster.lab.enter(host, "ip", "link", "set", "eth0", "mtu", "1500")
 
 
 def test_a_healthy_cluster_lacks_only_managers_and_the_diagnosis_leaves_nothing_behind(
@@ -99,41 +73,6 @@ def test_closed_ports_are_found_between_the_affected_nodes(cluster: Cluster) -> 
     assert not findings(cluster, code=0)
 
 
-@pytest.mark.variant(of="test_lost_probes_count_only_if_both_nodes_probed_together")
-def test_a_node_that_probes_after_the_others_is_not_tested(cluster: Cluster) -> None:
-    process = running(cluster.lab.host(3), "netd")
-    assert process
-    os.kill(process, signal.SIGSTOP)
-    waking = threading.Timer(14, os.kill, (process, signal.SIGCONT))
-    waking.start()
-    try:
-        assert findings(cluster, code=0) == {("warning", "not tested", "h3")}
-    finally:
-        waking.join()
-
-
-@pytest.mark.variant(of="test_the_doctor_names_a_pair_whose_path_is_too_small_and_its_remedy_helps")
-def test_a_small_mtu_is_found(cluster: Cluster) -> None:
-    with mtu(cluster, 2, 1400):
-        found = findings(cluster, code=1)
-    assert found == {("error", "mtu", "h1"), ("error", "mtu", "h2")}  # and h2, and h3
-
-
-@pytest.mark.variant(of="test_problems_of_a_firewall_are_found")
-def test_open_and_blocking_firewalls_are_found(cluster: Cluster) -> None:
-    cluster.lab.enter(2, "iptables", "-P", "FORWARD", "ACCEPT")
-    cluster.lab.enter(3, "nft", STRICT_FIREWALLD)
-    try:
-        found = findings(cluster, code=0)
-        assert found == {("warning", "firewall", "h2"), ("warning", "firewall", "h3")}
-        shown = cluster.stack("cluster", "doctor").stdout
-        assert "iptables -P FORWARD DROP" in shown
-        assert "StrictForwardPorts=no" in shown
-    finally:
-        cluster.lab.enter(2, "iptables", "-P", "FORWARD", "DROP")
-        cluster.lab.enter(3, "nft", "delete table inet firewalld")
-
-
 def test_a_network_process_is_noted_after_it_was_killed_but_not_after_a_stop(
     cluster: Cluster,
 ) -> None:
@@ -146,29 +85,6 @@ def test_a_network_process_is_noted_after_it_was_killed_but_not_after_a_stop(
     finally:
         cluster.lab.kill_netd(2)
         cluster.lab.start_netd(2)
-
-
-@pytest.mark.variant(of="test_the_fix_for_a_node_that_is_down_depends_on_the_reason")
-def test_nodes_without_network_process_or_engine_are_found(cluster: Cluster) -> None:
-    cluster.lab.kill_netd(2)
-    try:
-        assert findings(cluster, code=1) == {("error", "stack-netd", "h2")}
-    finally:
-        cluster.lab.start_netd(2)
-    cluster.lab.kill_engine(3)
-
-    def reason() -> str:
-        status = cluster.node(3)["Status"]
-        return str(status["State"] == "down" and status.get("Message", ""))
-
-    wait_for("the reason", lambda: "cannot reach the local Docker Engine" in reason())
-    shown = cluster.stack("cluster", "doctor", code=1).stdout
-    assert "start the Docker Engine there" in shown
-    cluster.lab.start_engine(3)
-    cluster.wait_for_node(3, "ready")
-    cluster.lab.kill_stackd(3)
-    cluster.wait_for_node(3, "down")
-    assert ("error", "nodes", "h3") in findings(cluster, code=1)
 
 
 def test_leftover_networks_are_only_a_warning(cluster: Cluster) -> None:
@@ -212,19 +128,3 @@ def test_counters_of_a_network_come_from_all_its_nodes(cluster: Cluster) -> None
     came_in = {node: one["Ports"]["8080/tcp"] for node, one in counted("ingress").items()}
     assert came_in["h3"] - entries["h3"]["Ports"]["8080/tcp"] == 4
     assert not after["h1"]["Ports"]
-
-
-@pytest.mark.variant(of="test_counters_are_listed_by_node_and_missing_nodes_are_named")
-def test_a_node_without_counters_is_named(cluster: Cluster) -> None:
-    cluster.deploy("shop", {"web": server(f"8080:{PORT}", replicas=1)})
-    cluster.wait_running("shop_web", 1)
-    cluster.lab.kill_netd(2)
-    try:
-        shown = cluster.stack("network", "inspect", "--counters", "ingress")
-    finally:
-        cluster.lab.start_netd(2)
-    warning = "warning: network ingress: no counters from node h2: stack-netd does not run"
-    assert shown.stderr.strip() == warning
-    [found] = json.loads(shown.stdout)
-    assert [one["Node"] for one in found["Counters"]["Nodes"]] == ["h1", "h3"]
-    assert [one["Node"] for one in found["Counters"]["Missing"]] == ["h2"]

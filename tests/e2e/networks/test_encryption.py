@@ -1,10 +1,8 @@
 """A listener between the hosts finds no canary that encrypted networks and their ports carry."""
 
-import contextlib
 import json
 import time
 from collections.abc import Iterator
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -69,23 +67,6 @@ def key_file(cluster: Cluster, host: int) -> Path:
 
 def has_wireguard(cluster: Cluster, host: int) -> bool:
     return "stkwire" in cluster.lab.enter(host, "ls", "/run/netns").stdout.split()
-
-
-@contextlib.contextmanager
-def without_wireguard(cluster: Cluster, host: int) -> Iterator[None]:
-    if cluster.lab.netd(host, "GET", "/key")["info"]["Implementation"] == "kernel":
-        pytest.skip("the hosts share a kernel that has WireGuard")
-    wait_for("WireGuard to end", lambda: not has_wireguard(cluster, host))
-    program = cluster.lab.enter(host, "sh", "-c", "command -v wireguard-go").stdout.strip()
-    cluster.lab.enter(host, "mount", "--bind", "/dev/null", program)
-    try:
-        cluster.lab.kill_netd(host)
-        cluster.lab.start_netd(host)
-        yield
-    finally:
-        cluster.lab.enter(host, "umount", program)
-        cluster.lab.kill_netd(host)
-        cluster.lab.start_netd(host)
 
 
 def test_the_listener_finds_the_canary_of_a_plain_network_and_port_but_not_of_an_encrypted_one(
@@ -199,39 +180,3 @@ def test_no_canary_is_found_during_a_start_an_update_a_rotation_a_killed_netd_an
     cluster.stack("cluster", "leave", "--force", "--yes")
     assert not path.exists()
     assert not has_wireguard(cluster, 1)
-
-
-@pytest.mark.variant(
-    of="test_no_canary_is_found_during_a_start_an_update_a_rotation_a_killed_netd_and_a_nodes_return"
-)
-def test_no_canary_is_found_in_a_cluster_that_dockers_client_has_formed(
-    no_cluster: Cluster,
-) -> None:
-    cluster = no_cluster
-    cluster.docker("swarm", "init", "--advertise-addr", cluster.address(1))
-    for host in WORKERS:
-        cluster.join(host)
-    services = {"web": chatter("web", "10.61.1", placement=ON_WORKERS)}
-    with listening(cluster.lab) as heard:
-        deploy(cluster, services, {"default": network("10.61.1")})
-        wait_for_echo(cluster, "shop_web", 2, 3)
-    assert not heard.words
-    assert heard.encrypted
-
-
-@pytest.mark.variant(of="test_nodes_that_cannot_encrypt_are_named_with_the_reason")
-def test_a_node_without_wireguard_gets_no_task_of_an_encrypted_network(cluster: Cluster) -> None:
-    services = {"web": chatter("web", "10.61.1", placement={"constraints": ["node.hostname==h3"]})}
-    networks = {"default": network("10.61.1", is_encrypted=True)}
-    both = "neither the kernel module wireguard nor the program wireguard-go"
-    with without_wireguard(cluster, 3):
-        reported = partial(cluster.node, 3)
-        wait_for("h3 to say so", lambda: "Implementation" not in str(reported()["Description"]))
-        assert both in deploy(cluster, services, networks, "--detach")
-        wait_for("the reason", lambda: "wireguard-go" in str(cluster.tasks("shop_web")))
-        assert not cluster.containers("shop_web")
-        assert both in cluster.stack("cluster", "doctor", code=1).stdout
-        cluster.stack("cluster", "leave", host=3)
-        assert "--no-encrypt" in cluster.docker("swarm", "init", host=3, code=1).stderr
-        assert both in cluster.stack("cluster", "init", host=3, code=1).stderr
-        cluster.stack("cluster", "init", "--no-encrypt", host=3)

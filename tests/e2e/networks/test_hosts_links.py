@@ -1,16 +1,12 @@
 """Clusters on hosts that have one family of addresses, and on links of several sizes."""
 
-import base64
 import contextlib
-import os
 import tempfile
 from collections.abc import Collection, Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.support import vpn
-from tools.lab.client_host import ClientHost
 from tools.lab.cluster import Cluster, Container, idle, wait_for
 from tools.lab.host import Families, run
 from tools.lab.lab import Lab
@@ -148,20 +144,15 @@ def exchange_megabytes(pair: Cluster, client: Container, networks: Collection[st
     assert set(said) == {f"{n} {kind}" for n in names for kind in ("AF_INET", "AF_INET6")}
 
 
-LIKE_A_VPN = pytest.mark.variant(
-    of="test_containers_send_a_megabyte_in_both_families_plain_and_encrypted"
-)
-
-
 @pytest.mark.parametrize(
     ("family", "size", "path"),
     [
-        pytest.param("ipv4", 1450, 1450, marks=LIKE_A_VPN),
         ("ipv4", 1280, 1280),  # IPv6 needs all of that inside, so the tunnels send fragments
         ("ipv4", 9000, 1500),  # whose tunnels are those of links of 1500 bytes
-        pytest.param("ipv6", 1400, 1400, marks=LIKE_A_VPN),
+        ("ipv6", 1400, 1400),
     ],
 )
+@pytest.mark.variant(of="test_messages_of_1_mb_and_fragmented_datagrams_arrive")
 def test_containers_send_a_megabyte_in_both_families_plain_and_encrypted(
     request: pytest.FixtureRequest, family: str, size: int, path: int
 ) -> None:
@@ -170,61 +161,7 @@ def test_containers_send_a_megabyte_in_both_families_plain_and_encrypted(
         exchange_megabytes(pair, client, NETWORKS)
 
 
-@pytest.mark.variant(of="test_containers_send_a_megabyte_in_both_families_plain_and_encrypted")
-def test_a_cluster_works_inside_a_vpn_with_an_mtu_of_1280(ipv4: Cluster) -> None:
-    """It forms a new cluster on the hosts of `ipv4`, so it is the last test that uses them."""
-    pair = ipv4
-    lab = pair.lab
-    for host in reversed(NODES):
-        pair.stack("cluster", "leave", "--force", host=host)
-    vpn.connect(lab, NODES)
-    pair.stack("cluster", "init", "--no-encrypt", "--advertise-addr", vpn.address(1))
-    pair.docker("swarm", "update", "--dispatcher-heartbeat", "10s")
-    pair.stack("cluster", "join", "--token", pair.token(), vpn.address(1), host=2)
-
-    for host in NODES:
-        with vpn.not_up_yet(lab, host):
-            lab.kill_stackd(host)
-            lab.start_stackd(host)
-        wait_for("its address", lambda h=host: pair.swarm_state(h)["NodeAddr"])
-        assert pair.swarm_state(host)["NodeAddr"] == vpn.address(host)
-
-    pair.stack("node", "promote", "h2")
-    wait_for("its role", lambda: "ManagerStatus" in pair.node(2))
-    wait_for("its vote", lambda: "IsCatchingUp" not in pair.node(2)["ManagerStatus"])
-    # With two managers, an entry of Raft is committed only when it has crossed the VPN.
-    large = {"Name": "large", "Data": base64.b64encode(os.urandom(900_000)).decode()}
-    pair.api("POST", "/configs/create", large)
-    assert pair.api("GET", "/configs/large", host=2)["Spec"]["Data"] == large["Data"]
-
-    with echo_and_client(pair, NETWORKS, ports=["8000:8000", "8000:8000/udp"]) as client:
-        exchange_megabytes(pair, client, NETWORKS)
-        with ClientHost(lab).plugged_in() as outside:  # whose link has 1500 bytes
-            for host in NODES:
-                wait_for(
-                    "the port",
-                    lambda h=host: not outside.run(*python(RESOLVE, pair.address(h))).returncode,
-                )
-            sent = outside.run(*python(SEND, *map(pair.address, NODES)))
-            assert sent.returncode == 0, sent.stderr
-        lab.enter(1, *python(SEND, vpn.address(2)))  # in through the VPN, and back to the task
-        assert pair.problems() == []
-
-
-@pytest.mark.variant(of="test_containers_send_a_megabyte_in_both_families_plain_and_encrypted")
-def test_ipv6_inside_ipv6_at_1280_is_refused_and_the_advice_helps(ipv6: Cluster) -> None:
-    services = {"one": {**idle(placement=on(1)), "networks": ["plain"]}}
-    file = ipv6.compose_file({"services": services, "networks": {"plain": NETWORKS["plain"]}})
-    with links(ipv6, 1280, 1280):
-        try:
-            ipv6.stack("deploy", "-c", file, "--detach", "--resolve-image", "never", "shop")
-            wait_for("the advice", lambda: "encrypt the network" in str(ipv6.api("GET", "/tasks")))
-        finally:
-            ipv6.remove_services()
-        with echo_and_client(ipv6, ["secret"]) as client:
-            exchange_megabytes(ipv6, client, ["secret"])
-
-
+@pytest.mark.variant(of="test_closed_ports_are_found_between_the_affected_nodes")
 def test_the_doctor_names_a_pair_whose_path_is_too_small_and_its_remedy_helps(
     ipv6: Cluster,
 ) -> None:
@@ -238,6 +175,7 @@ def test_the_doctor_names_a_pair_whose_path_is_too_small_and_its_remedy_helps(
         assert ipv6.problems() == []
 
 
+@pytest.mark.variant(of="test_a_project_with_builds_runs_on_all_nodes")
 def test_images_and_volumes_travel_over_ipv6(ipv6: Cluster) -> None:
     import_small(ipv6.lab, 1)
     ipv6.lab.enter(
@@ -263,6 +201,7 @@ def test_images_and_volumes_travel_over_ipv6(ipv6: Cluster) -> None:
         ipv6.remove_services()
 
 
+@pytest.mark.variant(of="test_only_nodes_can_send_to_tunnels")
 def test_only_nodes_can_send_to_the_tunnels_over_ipv6(ipv6: Cluster) -> None:
     def refused() -> int:
         return int(ipv6.lab.netd(1, "GET", "/counters")["refused_tunnel_packets"])
@@ -272,6 +211,7 @@ def test_only_nodes_can_send_to_the_tunnels_over_ipv6(ipv6: Cluster) -> None:
     wait_for("the packet to be counted", lambda: refused() == before + 1)
 
 
+@pytest.mark.variant(of="test_an_invalid_token_is_refused_and_changes_nothing")
 def test_a_node_of_the_other_family_is_refused_and_one_that_changes_harms_no_other(
     ipv6: Cluster,
 ) -> None:

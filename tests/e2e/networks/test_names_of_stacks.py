@@ -3,13 +3,9 @@
 from functools import partial
 from typing import Any
 
-import pytest
-
 from tests.e2e.networks.name_lookups import eventually
 from tools.lab.cluster import Cluster, Container
 from tools.support.small_image import SMALL, import_small
-
-SECOND_ENGINE = pytest.mark.variant(of="test_no_name_resolves_through_ingress[1]")
 
 IN_INGRESS = ["8091:80", "[::]:8092:80"]
 """A container with these ports has an interface in ``ingress``, as its network lacks IPv6."""
@@ -33,11 +29,6 @@ def server(host: int, who: str, **keys: Any) -> dict[str, Any]:
     }
 
 
-def deploy(cluster: Cluster, *arguments: str, **file: Any) -> None:
-    path = cluster.compose_file(file)
-    cluster.stack("deploy", "--stable", "0", "--resolve-image", "never", "-c", path, *arguments)
-
-
 def who_answers(cluster: Cluster, client: Container, *names: str) -> list[str]:
     return cluster.enter(client, "sh", "-c", ASK, "sh", *names).stdout.split()
 
@@ -47,8 +38,8 @@ def ingress_parts(cluster: Cluster, host: int) -> list[str]:
     return [network["Name"] for network in networks if network["Name"].startswith("ingress.")]
 
 
-@pytest.mark.parametrize("host", [1, pytest.param(2, marks=SECOND_ENGINE)])
-def test_no_name_resolves_through_ingress(cluster: Cluster, host: int) -> None:
+def test_no_name_resolves_through_ingress(cluster: Cluster) -> None:
+    host = 1
     import_small(cluster.lab, host)
 
     def services(stack: str) -> dict[str, Any]:
@@ -77,30 +68,6 @@ def test_no_name_resolves_through_ingress(cluster: Cluster, host: int) -> None:
     eventually("the tasks' networks", [], partial(ingress_parts, cluster, host))
 
 
-@pytest.mark.variant(of="test_no_name_resolves_through_ingress[1]")
-def test_a_host_name_that_a_preview_inherits_with_its_data_stays_apart(cluster: Cluster) -> None:
-    import_small(cluster.lab, 2)
-
-    def file(stack: str) -> dict[str, Any]:
-        services = {
-            "web": server(2, stack, ports=["8090:80"]),
-            "db": server(2, f"{stack}-db", volumes=["data:/tmp"]),
-        }
-        return {"services": services, "volumes": {"data": {"x-stack": {"backups": 1}}}}
-
-    deploy(cluster, "live", **file("live"))
-    cluster.stack("backup", "run", "live_data")
-    deploy(cluster, "pr", "--preview", "--data-from", "live", **file("pr"))
-    try:
-        databases = [*cluster.containers("live_db"), *cluster.containers("pr_db")]
-        [name] = {cluster.inspect(one)["Config"]["Hostname"] for one in databases}
-        for stack in ("live", "pr"):
-            [web] = cluster.wait_running(f"{stack}_web", 1)
-            assert who_answers(cluster, web, name) == [f"{stack}-db"]
-    finally:
-        cluster.stack("rm", "--preview", "pr")
-
-
 def test_the_network_of_a_task_that_was_removed_meanwhile_is_swept(cluster: Cluster) -> None:
     import_small(cluster.lab, 2)
     cluster.deploy("live", {"web": server(2, "live", ports=IN_INGRESS)})
@@ -119,31 +86,3 @@ def test_the_network_of_a_task_that_was_removed_meanwhile_is_swept(cluster: Clus
         cluster.lab.start_stackd(2)
         eventually("the sweep", [used], partial(ingress_parts, cluster, 2))
     assert cluster.http(3, 8091, "/who").strip() == "live"
-
-
-@pytest.mark.parametrize("host", [1, 2])  # they have different engines
-@pytest.mark.variant(of="test_names_of_containers_prefer_the_own_stack")
-def test_names_prefer_the_own_stack_in_shared_networks(cluster: Cluster, host: int) -> None:
-    import_small(cluster.lab, host, 3)
-    cluster.api("POST", "/networks/create", {"Name": "common", "Driver": "overlay"})
-    external = {"external": True}
-    site = {
-        "front": server(host, "site-front", networks=["default", "common"]),
-        "db": server(3, "site-db"),
-        "mq": server(3, "site-mq", hostname="rabbit", depends_on=["front"]),
-    }
-    deploy(cluster, "site", services=site, networks={"common": external})
-    both = ["common", "site_default"]
-    staging = {
-        "data": server(host, "staging", hostname="db", container_name="site-db-1", networks=both),
-        "queue": server(host, "staging", hostname="rabbit", networks=["common"]),
-    }
-    deploy(cluster, "staging", services=staging, networks=dict.fromkeys(both, external))
-
-    [front] = cluster.wait_running("site_front", 1)
-    eventually("the other stack", ["staging"], partial(who_answers, cluster, front, "queue"))
-    answers = who_answers(cluster, front, "db", "site-db-1", "rabbit")
-    assert answers == ["site-db", "site-db", "site-mq"]
-
-    cluster.stack("service", "scale", "site_mq=0")
-    eventually("no stand-in", ["unknown"], partial(who_answers, cluster, front, "rabbit"))

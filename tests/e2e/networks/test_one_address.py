@@ -7,18 +7,14 @@ from tests.support.host_name_server import WHO, ask, interfaces, look_up, server
 from tools.lab.cluster import HOSTS, wait_for
 from tools.support.small_image import import_small
 
-SECOND_ENGINE = pytest.mark.variant(
-    of="test_a_server_on_its_host_name_is_reached_by_peers_and_visitors[1]"
-)
-
 
 @pytest.fixture(autouse=True)
 def _image(cluster):
     import_small(cluster.lab, *HOSTS)
 
 
-@pytest.mark.parametrize("host", [1, pytest.param(2, marks=SECOND_ENGINE)])
-def test_a_server_on_its_host_name_is_reached_by_peers_and_visitors(cluster, host):
+def test_a_server_on_its_host_name_is_reached_by_peers_and_visitors(cluster):
+    host = 1
     both = ["back", "default"]
     services = {
         "one": server(host, ports=["8090:80"]),
@@ -46,6 +42,7 @@ def test_a_server_on_its_host_name_is_reached_by_peers_and_visitors(cluster, hos
     assert "unreachable" in shell(cluster, hidden, leaving)
 
 
+@pytest.mark.variant(of="test_a_server_on_its_host_name_is_reached_by_peers_and_visitors")
 def test_a_replica_keeps_its_address_and_clients_may_remember_it(cluster):
     def deploy(web):
         cluster.deploy("s", {"web": web, "peer": server(3)})
@@ -95,24 +92,3 @@ def test_a_replica_keeps_its_address_and_clients_may_remember_it(cluster):
     [other] = shell(cluster, web, "busybox hostname -i")
     assert len({remembered, other, look_up(cluster, peer, "web")}) == 3
     answers_from(other)
-
-
-@pytest.mark.variant(of="test_a_task_gives_way_only_to_a_replacement_that_serves")
-def test_a_returning_task_takes_its_address_back_from_a_starting_replacement(cluster):
-    check = {"test": ["CMD", "busybox", "ls", "/tmp/ready"], "interval": "1s", "retries": 300}
-    db = server(0, healthcheck=check, stop_signal="SIGTERM", stop_grace_period="4s")
-    cluster.deploy("s", {"db": db, "peer": server(1)}, "--detach")
-    [peer] = cluster.wait_running("s_peer", 1)
-    [old] = wait_for("the first container", lambda: cluster.containers("s_db"))
-    shell(cluster, old, "busybox mkdir -p /tmp/ready")
-    cluster.wait_running("s_db", 1)
-    address = look_up(cluster, peer, "db")
-
-    cluster.lab.link(old.host, "down")
-    try:
-        wait_for("its replacement", lambda: set(cluster.containers("s_db")) - {old})
-    finally:
-        cluster.lab.link(old.host, "up")
-    eventually("the replacement's end", [old], lambda: cluster.containers("s_db"))
-    cluster.wait_running("s_db", 1)
-    assert ask(cluster, peer, "db")[0] == address

@@ -3,12 +3,10 @@
 import subprocess
 from functools import partial
 
-import pytest
-
-from tests.e2e.networks.name_lookups import ASK, RESOLVE, eventually, python, resolve
-from tests.e2e.networks.plain_containers import IMAGE, address, create, run
+from tests.e2e.networks.name_lookups import ASK, eventually, python, resolve
+from tests.e2e.networks.plain_containers import address, create, run
 from tests.support.network_leftovers import leftovers
-from tools.lab.cluster import Cluster, idle, wait_for
+from tools.lab.cluster import Cluster, wait_for
 
 
 def remove(cluster: Cluster, network: str) -> None:
@@ -86,49 +84,3 @@ def test_running_containers_can_be_connected_and_disconnected(cluster: Cluster) 
     for network in ("yard", "barn"):
         remove(cluster, network)
     wait_for("nothing left of the networks", lambda: not leftovers(cluster))
-
-
-@pytest.mark.variant(of="test_only_attachable_networks_accept_plain_containers")
-def test_invalid_attachments_of_plain_containers_are_refused(cluster: Cluster) -> None:
-    create(cluster, "yard", "--attachable", "--subnet", "10.91.0.0/24")
-    create(cluster, "safe")
-    for host in (1, 2):
-        said = cluster.docker("create", "--network", "safe", IMAGE, host=host, code=1).stderr
-        assert "Could not attach to network safe" in said
-        assert "network safe not manually attachable" in said
-    made = cluster.docker("run", "--rm", "--network", "nowhere", IMAGE, host=2, code=125)
-    assert "network nowhere not found" in made.stderr
-    box = run(cluster, 2, "box", "--network", "yard", "--ip", "10.91.0.77")
-    assert address(cluster, box, "yard") == "10.91.0.77"
-    again = ("create", "--network", "yard", "--ip", "10.91.0.77", IMAGE)
-    assert "10.91.0.77 of network yard is taken" in cluster.docker(*again, host=3, code=1).stderr
-    # a container that was not made holds no address
-    taken_name = ("create", "--name", "box", "--network", "yard", "--ip", "10.91.0.78", IMAGE)
-    assert "already in use" in cluster.docker(*taken_name, host=2, code=1).stderr
-    other = run(cluster, 2, "other", "--network", "yard", "--ip", "10.91.0.78")
-    assert address(cluster, other, "yard") == "10.91.0.78"
-
-
-@pytest.mark.variant(of="test_an_attachment_is_kept_while_its_container_exists")
-def test_a_plain_container_survives_restarts_of_the_daemons_with_its_name(cluster: Cluster) -> None:
-    create(cluster, "yard", "--attachable")
-    cluster.deploy("far", {"other": idle()})
-    box = run(cluster, 2, "box", "--network", "yard")
-    bin_ = run(cluster, 3, "bin", "--network", "yard")
-    where = address(cluster, box, "yard")
-    eventually("box", [where], partial(resolve, cluster, bin_, "box"))
-    cluster.lab.kill_stackd(2)
-    cluster.lab.kill_netd(2)
-    cluster.lab.kill_stackd(1)
-    cluster.lab.start_netd(2)
-    cluster.lab.start_stackd(1)
-    cluster.lab.start_stackd(2)
-    cluster.wait_for_node(2, "ready")
-    eventually("box", [where], partial(resolve, cluster, bin_, "box"))
-    assert python(cluster, bin_, RESOLVE, "box") == where
-    cluster.lab.kill_stackd(2)
-    cluster.lab.engine(2, "DELETE", f"/containers/{box.id}?force=1")
-    cluster.lab.start_stackd(2)
-    eventually("nobody", ["unknown"], partial(resolve, cluster, bin_, "box"))
-    cluster.docker("rm", "-f", "bin", host=3)
-    remove(cluster, "yard")

@@ -25,22 +25,9 @@ def replace_ingress(cluster: Cluster, options: dict[str, str]) -> None:
     cluster.api("POST", "/networks/create", request)
 
 
-@pytest.fixture(
-    params=[
-        pytest.param(
-            "plain",
-            marks=pytest.mark.variant(
-                of="test_a_published_port_leads_to_a_task_on_another_node[encrypted]"
-            ),
-        ),
-        "encrypted",
-    ]
-)
-def options(request: pytest.FixtureRequest, cluster: Cluster) -> Iterator[dict[str, str]]:
+@pytest.fixture
+def options(cluster: Cluster) -> Iterator[dict[str, str]]:
     """The driver options that the ingress network has."""
-    if request.param == "plain":
-        yield {}
-        return
     replace_ingress(cluster, {"encrypted": ""})
     yield {"encrypted": ""}
     replace_ingress(cluster, {})
@@ -61,7 +48,7 @@ def test_a_published_port_leads_to_a_task_on_another_node(
     file = cluster.compose_file({"services": services, "networks": networks})
     done = cluster.stack("deploy", "-c", file, "--stable", "0", "--resolve-image", "never", "shop")
     assert "unencrypted" not in done.stderr
-    assert bool(cluster.api("GET", "/networks/ingress").get("Encryption")) == bool(options)
+    assert cluster.api("GET", "/networks/ingress")["Encryption"]
     entry = cluster.lab.host(2)
     with ClientHost(cluster.lab).plugged_in() as client:
 

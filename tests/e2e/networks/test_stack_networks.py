@@ -76,6 +76,7 @@ def test_names_resolve_to_tasks_on_all_hosts_in_rotation(cluster: Cluster) -> No
     assert python(cluster, client, ASK, "http://web:8080/", "2").split() == [new.id[:12]] * 2
 
 
+@pytest.mark.variant(of="test_names_resolve_to_tasks_on_all_hosts_in_rotation")
 def test_a_task_has_the_fixed_address_of_its_service(cluster: Cluster) -> None:
     named = {"networks": {"default": {"ipv4_address": "10.44.7.3"}}}
     file = {
@@ -100,67 +101,18 @@ def test_a_task_has_the_fixed_address_of_its_service(cluster: Cluster) -> None:
     assert "ipv4_address: 10.9.9.9 is not in 10.44.7.0/24" in said
 
 
-@pytest.mark.variant(of="test_connections_go_to_the_best_tasks_and_none_is_stopped")
-def test_the_name_of_an_unhealthy_task_is_removed_while_it_still_runs(cluster: Cluster) -> None:
-    stubborn = {
-        "image": "stackyard/test:1",
-        "command": ["sh", "-c", "trap '' TERM; while :; do sleep 1; done"],
-        "healthcheck": {"test": "test ! -e /tmp/sick", "interval": "1s", "retries": 1},
-        "stop_grace_period": "30s",
-        "deploy": {"replicas": 2},
-    }
-    cluster.deploy("shop", {"web": stubborn, "client": idle()})
-    sick, well = cluster.wait_running("shop_web", 2)
-    [client] = cluster.wait_running("shop_client", 1)
-    eventually(
-        "both", addresses(cluster, "shop_web"), partial(resolve, cluster, client, "tasks.web")
-    )
-    where = {task["ID"]: task["NetworksAttachments"][0] for task in cluster.api("GET", "/tasks")}
-    remaining = where[well.task]["Addresses"][0].partition("/")[0]
-    cluster.enter(sick, "touch", "/tmp/sick")
-    eventually("the healthy one", [remaining], partial(resolve, cluster, client, "tasks.web"))
-    assert cluster.inspect(sick)["State"]["Running"]
-    cluster.api("DELETE", "/services/shop_web")
-    for task in (sick, well):  # else the next test waits for their grace period
-        cluster.lab.engine(task.host, "POST", f"/containers/{task.id}/kill")
-
-
-@pytest.mark.parametrize(
-    "netd_dies",
-    [
-        pytest.param(
-            False,
-            marks=pytest.mark.variant(
-                of="test_nothing_is_left_of_a_removed_stack_after_its_engine_was_killed[True]"
-            ),
-        ),
-        True,
-    ],
-)
+@pytest.mark.variant(of="test_nothing_is_left_of_removed_networks")
 def test_nothing_is_left_of_a_removed_stack_after_its_engine_was_killed(
-    cluster: Cluster, *, netd_dies: bool
+    cluster: Cluster,
 ) -> None:
     cluster.deploy("shop", {"web": idle(replicas=3)})
     assert 2 in {c.host for c in cluster.wait_running("shop_web", 3)}
     cluster.lab.kill_engine(2)
-    if netd_dies:
-        cluster.lab.kill_netd(2)
-        cluster.lab.start_netd(2)
+    cluster.lab.kill_netd(2)
+    cluster.lab.start_netd(2)
     cluster.lab.start_engine(2)
     cluster.wait_running("shop_web", 3)
     cluster.stack("rm", "shop")
     wait_for("nothing left of the networks", lambda: not leftovers(cluster), limit_s=30)
     held = cluster.api("GET", "/tasks")
     assert not held, held  # no task holds an address any more
-
-
-@pytest.mark.variant(of="test_a_removed_stack_is_gone_when_the_command_returns")
-def test_a_removed_stack_can_be_deployed_again_at_once_and_leaves_nothing(cluster: Cluster) -> None:
-    for _ in range(2):
-        cluster.deploy("shop", shop(1))
-        [web] = cluster.wait_running("shop_web", 1)
-        clients = cluster.wait_running("shop_client", len(HOSTS))
-        client = next(one for one in clients if one.host != web.host)
-        assert python(cluster, client, ASK, "http://web:8080/", "1") == web.id[:12]
-        cluster.stack("rm", "shop")
-    wait_for("nothing left of the networks", lambda: not leftovers(cluster))

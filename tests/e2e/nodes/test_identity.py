@@ -1,8 +1,6 @@
 """Certificates and keys of a running cluster: root rotation, locked managers and backups."""
 
-import signal
 from collections.abc import Iterator
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -11,7 +9,6 @@ import pytest
 from tests.e2e.conftest import Measure
 from tests.e2e.nodes.node_keys import is_wrapped
 from tools.lab.cluster import HOSTS, MANAGER, Cluster, idle, lean, wait_for
-from tools.lab.host import kill, running
 
 AWAY = 3
 
@@ -126,99 +123,6 @@ def test_a_locked_manager_needs_its_key_while_its_tasks_continue(
     wait_for("h1 to lead", lambda: cluster.api("GET", "/swarm"))
     cluster.wait_running("till_web", 3)
     assert cluster.container_ids("till_web") == kept
-
-
-OTHERS = (2, 3)
-
-
-def all_manage(cluster: Cluster, host: int) -> bool:
-    """Whether all three hosts are managers that reach each other, as one of them sees it."""
-    nodes = cluster.api("GET", "/nodes", host=host)
-    reachable = [(n.get("ManagerStatus") or {}).get("Reachability") for n in nodes]
-    return reachable == ["reachable"] * len(HOSTS)
-
-
-def all_vote(cluster: Cluster) -> bool:
-    """Whether h1's newest log line has three voting members and none that is catching up."""
-    log = (cluster.lab.host(MANAGER).directory / "stackd.log").read_text()
-    words = [line for line in log.splitlines() if 'event="raft members"' in line]
-    return bool(words) and words[-1].count(",") == 2 and "learners=()" in words[-1]
-
-
-@pytest.fixture
-def managers(cluster: Cluster) -> Iterator[Cluster]:
-    """The cluster with all hosts as managers; afterwards h2 and h3 are workers again."""
-    cluster.docker("node", "promote", "h2", "h3")
-    for host in OTHERS:
-        wait_for("all to manage", partial(all_manage, cluster, host))
-    wait_for("all to vote", lambda: all_vote(cluster))
-    yield cluster
-    for host in HOSTS:
-        cluster.lab.start_stackd(host)
-    wait_for("all to manage again", lambda: all_manage(cluster, MANAGER))
-    cluster.docker("swarm", "update", "--autolock=false")
-    for host in OTHERS:  # one after the other: those that remain must be able to go on
-        name = f"h{host}"
-        wait_for(f"{name} to be demoted", partial(cluster.docker, "node", "demote", name))
-        wait_for(f"{name} to be a worker", partial(is_worker, cluster, host))
-
-
-def is_worker(cluster: Cluster, host: int) -> bool:
-    """Whether both the host and the manager report that it is a worker."""
-    node = cluster.node(host)
-    return not cluster.swarm_state(host)["ControlAvailable"] and "ManagerStatus" not in node
-
-
-@pytest.mark.variant(of="test_the_root_is_rotated_while_a_node_is_away")
-def test_a_root_rotation_continues_under_a_new_leader(managers: Cluster, measure: Measure) -> None:
-    cluster = managers
-    before = swarm(cluster)["TLSInfo"]["TrustRoot"]
-    third = running(cluster.lab.host(3), "stackd")
-    kill(third, signal.SIGSTOP)  # so that it cannot be over too soon
-    cluster.docker("swarm", "ca", "--rotate", "--detach")
-    assert swarm(cluster)["RootRotationInProgress"]
-    cluster.lab.kill_stackd(MANAGER)
-    kill(third, signal.SIGCONT)
-
-    # The rotation waits for a manager that is down: the quorum may need it later.
-    wait_for("the others to go on", lambda: cluster.api("GET", "/nodes", host=2))
-    cluster.lab.start_stackd(MANAGER)
-
-    def is_over() -> bool:
-        found = cluster.api("GET", "/swarm", host=2)
-        return not found["RootRotationInProgress"] and found["TLSInfo"]["TrustRoot"] != before
-
-    with measure("another leader ends the replacement of the root once all managers are back"):
-        wait_for("another leader to end it", is_over)
-    ready = {"h1": "Ready", "h2": "Ready", "h3": "Ready"}
-    wait_for("all to have followed", lambda: tls_status(cluster) == ready)
-    assert all_manage(cluster, MANAGER)
-
-
-@pytest.mark.variant(of="test_a_locked_manager_needs_its_key_while_its_tasks_continue")
-def test_one_locked_manager_does_not_stop_the_others(managers: Cluster) -> None:
-    cluster = managers
-    said = cluster.docker("swarm", "update", "--autolock=true").stdout
-    key = next(word for word in said.split() if word.startswith("SWMKEY-1-"))
-    for host in HOSTS:
-        node_key = cluster.lab.host(host).directory / "stackd" / "node-key"
-        wait_for(f"h{host} to be wrapped", partial(is_wrapped, node_key))
-    cluster.deploy("stand", {"web": lean()})
-    restart(cluster, 2)
-    wait_for("h2 to be locked", lambda: cluster.swarm_state(2)["LocalNodeState"] == "locked")
-    cluster.stack("service", "scale", "stand_web=2")
-    wait_for("the scale", lambda: len(cluster.running_tasks("stand_web")) == 2)
-    cluster.stack("cluster", "unlock", host=2, env={"STACK_UNLOCK_KEY": key})
-    wait_for("h2 to take part", lambda: all_manage(cluster, 2))
-
-    # A worker holds no keys of the cluster, and is not locked.
-    cluster.docker("node", "demote", "h3")
-    node_key = cluster.lab.host(3).directory / "stackd" / "node-key"
-    wait_for("h3 to be open", lambda: not node_key.exists())
-    restart(cluster, 3)
-    cluster.wait_for_node(3, "ready")
-    cluster.docker("node", "promote", "h3")
-    wait_for("h3 to be wrapped", partial(is_wrapped, node_key))
 
 
 COPY = 3

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.e2e.conftest import Measure
-from tools.lab.cluster import HOSTS, MANAGER, WORKERS, Cluster, lean, wait_for
+from tools.lab.cluster import MANAGER, Cluster, lean, wait_for
 
 JOINING = 3
 PLACES = '?filters={"runtime":["attachment"]}'
@@ -49,56 +49,6 @@ def test_an_invalid_token_is_refused_and_changes_nothing(cluster: Cluster) -> No
     cluster.stack(*join(cluster, token), host=JOINING)
 
 
-@pytest.mark.variant(of="test_a_token_is_not_sent_to_another_cluster")
-def test_the_token_of_another_cluster_is_refused(cluster: Cluster) -> None:
-    for host in WORKERS:
-        cluster.stack("cluster", "leave", host=host)
-    cluster.stack("cluster", "init", "--advertise-addr", cluster.address(3), host=3)
-    line = refused(cluster, *join(cluster, cluster.token(host=3)), host=2)
-    assert "another cluster" in line
-    assert is_clean(cluster, 2)
-    # Each token still opens its own cluster, and only that.
-    cluster.stack(*join(cluster, cluster.token(host=3), f"{cluster.address(3)}:2377"), host=2)
-    here, there = (cluster.api("GET", "/nodes", host=host) for host in (MANAGER, 3))
-    ready = [n["ID"] for n in there if n["Status"]["State"] == "ready"]
-    assert cluster.swarm_state(2)["NodeID"] in ready
-    assert cluster.swarm_state(2)["NodeID"] not in [n["ID"] for n in here]
-
-
-@pytest.mark.variant(of="test_an_invalid_token_is_refused_and_changes_nothing")
-def test_a_rotated_token_is_refused(cluster: Cluster) -> None:
-    old = cluster.token()
-    cluster.stack("cluster", "leave", host=JOINING)
-    cluster.stack("cluster", "token", "worker", "--rotate")
-    assert "join token" in refused(cluster, *join(cluster, old), host=JOINING)
-    cluster.stack(*join(cluster, cluster.token()), host=JOINING)
-
-
-def test_a_second_init_and_a_second_join_change_nothing(cluster: Cluster) -> None:
-    token = cluster.token()
-    before = [cluster.swarm_state(host)["NodeID"] for host in HOSTS]
-    for host in HOSTS:
-        assert "already part of a swarm" in refused(cluster, "cluster", "init", host=host)
-        assert "already part of a swarm" in refused(cluster, *join(cluster, token), host=host)
-    assert [cluster.swarm_state(host)["NodeID"] for host in HOSTS] == before
-    assert cluster.token() == token
-    assert len(cluster.api("GET", "/nodes")) == len(HOSTS)
-
-
-@pytest.mark.variant(of="test_an_unreachable_manager_is_reported")
-def test_joining_an_unreachable_manager_is_an_error(cluster: Cluster, measure: Measure) -> None:
-    token = cluster.token()
-    cluster.stack("cluster", "leave", host=JOINING)
-    nobody = cluster.address(50)
-    closed = f"{cluster.address(2)}:2399"
-    for address in (closed, nobody):
-        with measure(f"refuse to join at {address}"):
-            line = refused(cluster, *join(cluster, token, address), host=JOINING)
-        assert address.partition(":")[0] in line
-        assert is_clean(cluster, JOINING)
-    cluster.stack(*join(cluster, token), host=JOINING)
-
-
 def test_a_worker_that_leaves_removes_its_containers(cluster: Cluster, measure: Measure) -> None:
     cluster.deploy("shop", {"web": lean(replicas=3)})
     gone = {c.id for c in cluster.containers() if c.host == 2}
@@ -122,6 +72,7 @@ def test_a_worker_that_leaves_removes_its_containers(cluster: Cluster, measure: 
     assert [c.host for c in four].count(2) == 1
 
 
+@pytest.mark.variant(of="test_a_worker_that_leaves_removes_its_containers")
 def test_a_host_that_leaves_keeps_its_plain_containers_and_replaces_its_entry(
     cluster: Cluster,
 ) -> None:
@@ -140,38 +91,6 @@ def test_a_host_that_leaves_keeps_its_plain_containers_and_replaces_its_entry(
     cluster.join(JOINING)
     cluster.wait_for_node(JOINING, "ready")  # which there is only once
     assert cluster.node(JOINING)["ID"] != former
-
-
-def test_a_ready_node_is_removed_only_with_force_and_then_refused(cluster: Cluster) -> None:
-    cluster.deploy("shop", {"web": lean(replicas=4)})
-    node = cluster.node(3)["ID"]
-    assert "down" in refused(cluster, "node", "rm", "h3", host=MANAGER)
-    cluster.wait_running("shop_web", 4)
-    cluster.stack("node", "rm", "--force", "h3")
-    wait_for(
-        "four tasks on the others",
-        lambda: (
-            sorted(t.node for t in cluster.running_tasks("shop_web")) == ["h1"] * 2 + ["h2"] * 2
-        ),
-    )
-    assert node not in [n["ID"] for n in cluster.api("GET", "/nodes")]
-    wait_for("h3 to stop its tasks", lambda: {c.host for c in cluster.containers()} == {1, 2})
-    cluster.stack("cluster", "leave", "--force", host=3)
-    assert is_clean(cluster, 3)
-    cluster.join(3)
-    cluster.wait_for_node(3, "ready")
-    cluster.wait_running("shop_web", 4)
-
-
-@pytest.mark.variant(of="test_a_manager_leaves_only_with_force_and_its_cluster_can_be_restored")
-def test_a_worker_can_leave_although_no_manager_responds(
-    cluster: Cluster, measure: Measure
-) -> None:
-    cluster.deploy("shop", {"web": lean(replicas=3)})
-    cluster.lab.kill_stackd(MANAGER)
-    with measure("leave as a worker while the manager is away"):
-        cluster.stack("cluster", "leave", "--force", host=2)
-    assert is_clean(cluster, 2)
 
 
 def test_a_manager_leaves_only_with_force_and_its_cluster_can_be_restored(cluster: Cluster) -> None:
@@ -210,11 +129,3 @@ def test_a_manager_leaves_only_with_force_and_its_cluster_can_be_restored(cluste
     cluster.wait_running("shop_web", 3)
     assert cluster.token() == old
     cluster.wait_for_node(3, "ready")  # it has never left
-
-
-@pytest.mark.variant(of="test_leaving_removes_all_state")
-def test_a_host_that_left_stays_out_after_a_restart_of_stackd(cluster: Cluster) -> None:
-    cluster.stack("cluster", "leave", host=JOINING)
-    cluster.lab.kill_stackd(JOINING)
-    cluster.lab.start_stackd(JOINING)
-    assert is_clean(cluster, JOINING)

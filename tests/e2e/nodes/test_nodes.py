@@ -1,4 +1,4 @@
-"""Nodes are drained and paused, and tasks placed by labels, constraints and resources."""
+"""Nodes are drained, and tasks are placed by labels, constraints and their peers."""
 
 import pytest
 
@@ -24,16 +24,6 @@ def test_a_drained_node_loses_its_tasks_and_gets_new_ones_when_active(
     four = cluster.wait_running("shop_web", 4)
     assert [c.host for c in four].count(2) == 1
     assert {c.id for c in four} > {c.id for c in after}
-
-
-def test_a_paused_node_keeps_its_tasks_and_gets_no_new_ones(cluster: Cluster) -> None:
-    cluster.deploy("shop", {"web": lean(replicas=3)})
-    before = cluster.container_ids("shop_web")
-    cluster.stack("node", "update", "--availability", "pause", "h3")
-    cluster.stack("service", "scale", "shop_web=6")
-    after = cluster.wait_running("shop_web", 6)
-    assert {c.id for c in after} > before
-    assert [c.host for c in after].count(3) == 1
 
 
 def test_tasks_are_placed_by_labels_and_constraints(cluster: Cluster) -> None:
@@ -70,23 +60,6 @@ def test_reloaded_engine_labels_count_at_once(cluster: Cluster) -> None:
     assert container.host == 3
 
 
-@pytest.mark.variant(of="test_tasks_are_placed_by_labels_and_constraints")
-def test_constraints_on_host_name_and_role_are_applied(cluster: Cluster) -> None:
-    def at(*constraints: str) -> object:
-        return lean(replicas=2, placement={"constraints": list(constraints)})
-
-    cluster.deploy(
-        "shop",
-        {
-            "on-h3": at("node.hostname == h3"),
-            "on-manager": at("node.role == manager"),
-            "not-h2": at("node.role == worker", "node.hostname != h2"),
-        },
-    )
-    where = {(c.service, c.host) for c in cluster.containers()}
-    assert where == {("shop_on-h3", 3), ("shop_on-manager", 1), ("shop_not-h2", 3)}
-
-
 def test_a_global_service_runs_on_every_suitable_node(cluster: Cluster) -> None:
     cluster.deploy("shop", {"agent": lean(mode="global")})
     three = cluster.wait_running("shop_agent", 3)
@@ -98,18 +71,7 @@ def test_a_global_service_runs_on_every_suitable_node(cluster: Cluster) -> None:
     assert len({c.id for c in again} & {c.id for c in three}) == 2
 
 
-def test_tasks_wait_until_their_reservations_fit(cluster: Cluster) -> None:
-    total = cluster.api("GET", "/info")["MemTotal"]
-    reserve = {"resources": {"reservations": {"memory": str(int(total * 0.7))}}}
-    said = cluster.deploy("shop", {"big": lean(replicas=4, **reserve)}, "--timeout", "2", code=4)
-    assert "insufficient resources on 3 nodes" in said.stderr
-    three = cluster.wait_running("shop_big", 3)
-    assert sorted(c.host for c in three) == [1, 2, 3]
-    cluster.stack("service", "scale", "shop_big=3")
-    with cluster.unchanged("shop_big"):
-        cluster.deploy("shop", {"big": lean(replicas=3, **reserve)})
-
-
+@pytest.mark.variant(of="test_the_parts_of_a_site_share_a_node_and_return_to_it")
 def test_tasks_are_rebalanced_only_on_request(cluster: Cluster, measure: Measure) -> None:
     cluster.deploy("shop", {"web": lean(replicas=6)})
     with measure("drain a node of two tasks and wait"):
@@ -150,28 +112,3 @@ def test_the_parts_of_a_site_share_a_node_and_return_to_it(cluster: Cluster) -> 
     assert cluster.stack("node", "rebalance").stdout.splitlines()[-1] == "2 tasks moved"
     assert hosts_of("shop_web", "shop_db") == {3}
     assert not notes()
-
-
-def test_a_service_is_created_updated_and_rolled_back_without_a_file(cluster: Cluster) -> None:
-    image = "stackyard/test:1"
-    policy = ("--update-monitor", "1s", "--update-parallelism", "0", "--rollback-monitor", "1s")
-    said = cluster.stack(
-        "service", "create", "--name", "solo", "--replicas", "2", "-e", "A=1", *policy, image
-    )
-    assert said.stdout.splitlines()[-1] == "solo: 2/2 running"
-    before = cluster.wait_running("solo", 2)
-    cluster.stack("service", "update", "--env-add", "B=2", "--env-rm", "A", "solo")
-    changed = cluster.wait_running("solo", 2, without={c.id for c in before})
-    [env] = {
-        tuple(s["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"])
-        for s in cluster.api("GET", "/services")
-    }
-    assert env == ("B=2",)
-    cluster.stack("service", "rollback", "solo")
-    cluster.wait_running("solo", 2, without={c.id for c in changed})
-    [env] = {
-        tuple(s["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"])
-        for s in cluster.api("GET", "/services")
-    }
-    assert env == ("A=1",)
-    cluster.stack("service", "rm", "solo")

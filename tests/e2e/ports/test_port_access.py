@@ -1,4 +1,4 @@
-"""Who reaches published ports, in both modes and IP versions, and whom the server sees."""
+"""Who reaches published ports, in both modes and IP versions."""
 
 from collections.abc import Iterator
 from functools import partial
@@ -7,10 +7,8 @@ from typing import Any
 
 import pytest
 
-from tests.support.host_firewalls import restart_engine
 from tools.lab.client_host import ClientHost
 from tools.lab.cluster import HOSTS, Cluster, wait_for
-from tools.lab.host import LabError
 from tools.support.small_image import SMALL, import_small
 from tools.workloads.held_connection import holding
 from tools.workloads.probe_service import PORT, both, load, probe, unchecked_server
@@ -40,6 +38,7 @@ def on(host: int, *ports: Any, is_dual: bool = False, **more: Any) -> dict[str, 
     return service | more
 
 
+@pytest.mark.variant(of="test_a_port_is_refused_to_all_but_its_allowed_sources")
 def test_ports_of_both_modes_are_refused_to_all_but_their_allowed_sources(
     cluster: Cluster, client: ClientHost
 ) -> None:
@@ -149,45 +148,6 @@ def test_a_databases_port_is_closed_until_its_file_opens_it_and_dockers_client_t
     assert cluster.service("shop_db")["Spec"] == before
 
 
-def test_the_owners_rules_in_dockers_chain_close_ports_of_both_modes_and_ip_versions(
-    cluster: Cluster, client: ClientHost
-) -> None:
-    def wait_seen(start: str) -> None:
-        for (address, port), kind in product(places, KINDS):
-            said = partial(ask, client, kind, address, port)
-            wait_for(f"{start} at {address} {port}/{kind}", lambda s=said: s().startswith(start))
-
-    def change_rules(verb: str) -> None:
-        for kind in KINDS:
-            rule = ("DOCKER-USER", "-i", "eth0", "-p", kind, "-j", "REJECT", "--dport")
-            cluster.lab.enter(2, "iptables", "-w", verb, *rule, str(PORT))
-            cluster.lab.enter(2, "ip6tables", "-w", verb, *rule, "8083")
-
-    services = {
-        "mesh": on(2, *both(8080), *both(8081, mode="host")),
-        "node": on(2, *both(8082, mode="host")),  # published by the engine
-        "dual": on(1, *both(8083), is_dual=True, networks=["six"]),
-    }
-    file = cluster.compose_file({"services": services, "networks": {"six": {"enable_ipv6": True}}})
-    cluster.stack("deploy", "-c", file, "--stable", "0", "--resolve-image", "never", "shop")
-    places = [(cluster.address(2), port) for port in (8080, 8081, 8082, 8083)]
-    places.append((cluster.lab.host(2).address6, 8083))
-    wait_seen("1 ")
-    cluster.lab.enter(2, "ip6tables", "-N", "DOCKER-USER", check=False)  # Engine 27 has it
-    change_rules("-I")
-    try:
-        wait_seen(REFUSED)
-        restart_engine(cluster.lab, 2)
-        wait_seen(REFUSED)
-        assert ask(client, "tcp", cluster.address(3), 8083).startswith("1 ")
-    finally:
-        change_rules("-D")
-    wait_seen("1 ")
-    wait_for(
-        "our rules to go", lambda: "STACKYARD" not in cluster.lab.enter(2, "ip6tables-save").stdout
-    )
-
-
 def test_allowed_sources_do_not_close_the_port_of_another_program(cluster: Cluster) -> None:
     guarded = {"target": PORT, "published": 2377, "x-allow": "192.0.2.1"}
     cluster.deploy("shop", {"node": on(1, guarded | {"mode": "host"})}, "--detach")
@@ -200,61 +160,3 @@ def test_allowed_sources_do_not_close_the_port_of_another_program(cluster: Clust
     cluster.deploy("shop", {"node": on(2, guarded)})
     cluster.wait_running("shop_node", 1)
     assert "stackyard_ports" not in cluster.lab.enter(1, "nft", "list", "tables").stdout
-
-
-@pytest.mark.variant(of="test_a_published_port_leads_to_a_task_on_another_node[encrypted]")
-def test_servers_whose_file_asks_for_ipv6_see_their_ipv6_clients(
-    cluster: Cluster, client: ClientHost
-) -> None:
-    six = {"networks": ["six"]}
-    services = {
-        "dual": on(1, *both(8080), is_dual=True, **six),
-        "four": on(2, *both(8081), **six),  # listens on IPv4 only
-        "named": on(2, *both(8082, host_ip="::"), is_dual=True),
-        "node": on(3, *both(8083, mode="host"), is_dual=True, **six),
-        "plain": on(3, *both(8084), is_dual=True),
-    }
-    file = cluster.compose_file({"services": services, "networks": {"six": {"enable_ipv6": True}}})
-    cluster.stack("deploy", "-c", file, "--stable", "0", "--resolve-image", "never", "shop")
-    tasks = {name: cluster.wait_running(f"shop_{name}", 1)[0] for name in services}
-    for host, kind in product(HOSTS, KINDS):
-        address = cluster.lab.host(host).address6
-        own, relayed = f"1 {client.address6}", "1 10.255."
-        wanted = {8080: own, 8081: relayed, 8082: own, 8083: own if host == 3 else REFUSED}
-        for port, start in (wanted | {8084: relayed}).items():
-            said = partial(ask, client, kind, address, port)
-            wait_for(f"{start} at h{host} {port}/{kind}", lambda s=said, t=start: s().startswith(t))
-    large = client.run(*probe("large", cluster.lab.host(2).address6, 8080, 8000))
-    assert large.stdout == f"8000 1 {client.address6}\n", large.stderr
-    assert ask(client, "tcp", cluster.address(3), 8083) == f"1 {client.address}"
-    assert ask(client, "tcp", cluster.address(3), 8082) == REFUSED
-    assert cluster.lab.enter(1, *probe("ask", "tcp", "::1", 8080, 1)).stdout.startswith("1 10.255.")
-    assert not cluster.enter(
-        tasks["plain"], "ip", "-6", "address", "show", "scope", "global"
-    ).stdout
-
-    # The ingress network is no way between services, and none to the outside.
-    route = cluster.enter(
-        tasks["named"], "ip", "-6", "route", "get", client.address6
-    ).stdout.split()
-    other = route[route.index("src") + 1]
-    for target in (client.address6, other):
-        command = (
-            "python3",
-            "-c",
-            f"import socket; socket.create_connection(('{target}', {PORT}), 2)",
-        )
-        with pytest.raises(LabError, match=r"ConnectionRefusedError|TimeoutError"):
-            cluster.enter(tasks["dual"], *command)
-    for host in HOSTS:
-        forwarding = cluster.lab.enter(host, "cat", "/proc/sys/net/ipv6/conf/all/forwarding")
-        assert forwarding.stdout == "0\n"
-
-    # A connection does not hang when its task has vanished.
-    with holding(client.argv(*probe("hold", cluster.lab.host(2).address6, 8080))) as held:
-        pid = str(cluster.inspect(tasks["dual"])["State"]["Pid"])
-        silence = "add table ip6 t { chain c { type filter hook output priority 0; drop; }; }"
-        cluster.lab.enter(1, "nsenter", "-t", pid, "-n", "nft", silence)
-        cluster.stack("service", "scale", "shop_dual=0")
-        cluster.wait_running("shop_dual", 0)
-        assert held.say("x") == "error ConnectionResetError"

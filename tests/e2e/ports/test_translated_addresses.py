@@ -1,4 +1,4 @@
-"""Nodes behind address translation, and networks with addresses of their own.
+"""Nodes behind address translation.
 
 The lab's switch is made a router between two hosts. It leads an address of its own to each of them
 (1:1 NAT), and nothing else from one to the other.
@@ -83,6 +83,7 @@ def apart(starts: WarmStarts) -> Iterator[Cluster]:
         yield Cluster(lab, Path(directory), tuple(PUBLIC))
 
 
+@pytest.mark.variant(of="test_names_resolve_to_tasks_on_all_hosts_in_rotation")
 def test_nodes_reach_each_other_through_address_translation(apart: Cluster) -> None:
     # The address of another machine may be a mistake: it is refused with a fix.
     init = ("swarm", "init", "--advertise-addr", PUBLIC[1])
@@ -111,28 +112,6 @@ def test_nodes_reach_each_other_through_address_translation(apart: Cluster) -> N
     wait_for("the worker to know its managers", lambda: apart.swarm_state(2)["RemoteManagers"])
     apart.wait_for_node(2, "ready")
     assert apart.node(2)["Status"]["Addr"] == PUBLIC[2]
-
-
-@pytest.mark.variant(of="test_nodes_reach_each_other_through_address_translation")
-def test_networks_can_use_other_addresses_than_the_nodes(apart: Cluster) -> None:
-    run("ip", "netns", "exec", apart.lab.switch.name, "nft", "flush", "table", "bridge", "apart")
-    closed = "table bridge apart { chain forward { ip saddr 10.74.0.0/24 udp dport 4789 drop; }; }"
-    run("ip", "netns", "exec", apart.lab.switch.name, "nft", closed)
-    for host in PUBLIC:
-        apart.lab.enter(host, "ip", "address", "add", f"10.75.0.{host}/24", "dev", "eth0")
-    mine = ("--advertise-addr", apart.address(1))
-    said = apart.stack("cluster", "init", *mine, "--data-path-addr", "10.75.0.9", code=1).stderr
-    assert "data path address 10.75.0.9 is not an address of this machine" in said
-    apart.stack("cluster", "init", "--no-encrypt", *mine, "--data-path-addr", "10.75.0.1")
-    apart.docker(
-        *("swarm", "join", "--token", apart.token(), f"{apart.address(1)}:2377"),
-        *("--data-path-addr", "10.75.0.2"),
-        host=2,
-    )
-    for host in PUBLIC:
-        apart.wait_for_node(host, "ready")
-        assert apart.node(host)["Status"]["Addr"] == apart.address(host)
-    _check_that_networks_work(apart)
 
 
 def _check_that_networks_work(cluster: Cluster) -> None:

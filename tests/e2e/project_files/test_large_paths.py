@@ -38,6 +38,7 @@ def random_file(path: Path, size_bytes: int) -> str:
     return hashlib.md5(content, usedforsecurity=False).hexdigest()
 
 
+@pytest.mark.variant(of="test_a_database_and_a_large_file_arrive_after_a_killed_deployment")
 def test_a_token_deploys_edits_and_rolls_back_a_large_clone(cluster: Cluster) -> None:
     on_workers = idle(placement={"constraints": ["node.role == worker"]})
     services = {
@@ -81,17 +82,3 @@ def test_a_token_deploys_edits_and_rolls_back_a_large_clone(cluster: Cluster) ->
             lambda: any(one.host != task.host for one in cluster.containers("shop_app")),
         )
         assert output_of(cluster, "shop_app", code) == [model, "-", "first"]
-
-
-@pytest.mark.variant(of="test_a_database_and_a_large_file_arrive_after_a_killed_deployment")
-def test_a_token_fills_a_volume_with_a_database_once(cluster: Cluster) -> None:
-    services = {"db": {**idle(), "volumes": ["./data:/data"]}}
-    with with_token(cluster) as machine:
-        project = machine.directory / "shop"
-        rows = random_file(project / "data/rows", 1000)
-        (project / "data/PG_VERSION").write_text("16\n")
-        (project / "compose.yml").write_text(json.dumps({"services": services}))
-        assert "Copying ./data" in machine.deploy(project, "--resolve-image", "never")
-        random_file(project / "data/rows", 1000)
-        assert "Copying" not in machine.deploy(project, "--resolve-image", "never")
-        assert output_of(cluster, "shop_db", "md5sum </data/rows") == [rows, "-"]

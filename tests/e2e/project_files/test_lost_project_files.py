@@ -1,5 +1,7 @@
 """Files of a project that no container has changed follow their service when its node is lost."""
 
+import pytest
+
 from tools.lab.cluster import MANAGER, WORKERS, Cluster, lean, wait_for
 from tools.workloads.checkouts import Checkout, Json
 from tools.workloads.deploying_machines import laptop
@@ -7,6 +9,7 @@ from tools.workloads.deploying_machines import laptop
 SPARE, LOST = WORKERS
 
 
+@pytest.mark.variant(of="test_edits_arrive_and_written_files_stay_through_transfers")
 def test_settings_without_ro_are_made_anew_and_later_writes_are_set_aside(cluster: Cluster) -> None:
     def describe(proxy_mount: str) -> None:
         mounts = {"proxy": proxy_mount, "editor": "./pages:/pages"}

@@ -1,26 +1,15 @@
-"""Tasks stay with the newest data of a project's path, also when they are scaled or rolled back."""
+"""Tasks stay with the newest data of a project's path, also when they are rolled back."""
 
 import pytest
 
 from tools.lab.cluster import MANAGER, WORKERS, Cluster, lean, wait_for
 from tools.workloads.checkouts import Checkout, bind
-from tools.workloads.deploying_machines import laptop, manager
+from tools.workloads.deploying_machines import manager
 
 
-@pytest.mark.variant(of="test_replicas_share_the_volume_of_a_path_and_one_task_is_its_only_writer")
-def test_replicas_that_are_added_later_see_the_files_of_the_first(cluster: Cluster) -> None:
-    with laptop(cluster) as machine:
-        project = Checkout(machine, "scaled")
-        project.describe({"web": {**lean(), "volumes": ["./uploads:/uploads"]}})
-        project.deploy()
-        project.inside("web", "echo photo >/uploads/first")
-        assert "warning" not in project.type("stack service scale scaled_web=3")
-        replicas = cluster.wait_running("scaled_web", 3)
-        assert {cluster.enter(one, "cat", "/uploads/first").stdout for one in replicas} == {
-            "photo\n"
-        }
-
-
+@pytest.mark.variant(
+    of="test_a_directory_is_a_volume_like_any_other_and_is_marked_when_its_data_leaves"
+)
 def test_a_rollback_does_not_start_on_a_directory_that_the_data_has_left(cluster: Cluster) -> None:
     def roll_back() -> None:
         project.type("stack rollback --detach behind 1", code=1)

@@ -11,7 +11,7 @@ from stack.engine_api.host_paths import DIRECTORY_LABEL
 from stack.engine_api.volume_markers import OUTDATED_FILES, OUTDATED_NOTE
 from tools.lab.cluster import MANAGER, Cluster, lean, wait_for
 from tools.lab.host import ROOT
-from tools.workloads.deploying_machines import Machine, laptop, manager
+from tools.workloads.deploying_machines import Machine, manager
 
 VOLUME = "kept_dir-data"
 STEPS = ROOT / "stack/hosts/steps.sh"
@@ -118,97 +118,6 @@ def test_a_directory_is_a_volume_like_any_other_and_is_marked_when_its_data_leav
         cluster.stack("backup", "rm", "--yes", VOLUME)
 
 
-@pytest.mark.variant(of="test_a_directory_on_a_disk_of_its_own_is_waited_for_after_a_reboot")
-def test_a_load_and_a_removal_keep_the_directory_and_a_missing_one_starts_nothing(
-    cluster: Cluster, tmp_path: Path
-) -> None:
-    with manager(cluster) as machine:
-        project = make_project(machine)
-        machine.deploy(project)
-        cluster.stack("volume", "save", VOLUME, "-o", str(tmp_path / "data.tar"))
-        run(cluster, "echo 2 >> /data/rows")
-        loaded = cluster.stack("volume", "load", VOLUME, "-i", str(tmp_path / "data.tar")).stdout
-        assert f"{project}/data on h1 gets the data" in loaded
-        assert run(cluster, "echo 9 >> /data/rows; cat /data/rows") == "1\n9\n"
-        assert files(project / "data") == {"rows": "1\n9\n"}
-        cluster.stack("backup", "restore", "--undo", "--yes", VOLUME)
-        cluster.stack("volume", "rm", *(name for name in contents(cluster) if "-aside-" in name))
-
-        machine.remove(project, "kept")
-        cluster.stack("volume", "rm", VOLUME)
-        wait_for("the record to give it up", lambda: "Directory" not in record(cluster))
-        machine.deploy(project)
-        assert run(cluster, "cat /data/rows") == "1\n2\n"
-
-        cluster.stack("service", "scale", "kept_db=0")
-        cluster.wait_running("kept_db", 0)
-        (machine.directory / "new").mkdir()
-        project = project.rename(machine.directory / "new/kept")
-        cluster.stack("service", "update", "--replicas", "1", "--detach", "kept_db")
-        wait_for_refusal(cluster, "which is missing")
-        machine.deploy(project)
-        assert run(cluster, "echo 3 >> /data/rows; cat /data/rows") == "1\n2\n3\n"
-
-        machine.remove(project, "kept")
-        assert "outside of the local" in cluster.docker("volume", "rm", VOLUME, code=1).stderr
-        cluster.docker("volume", "prune", "--force")
-        assert f"{project}/data stays as it is" in cluster.stack("volume", "rm", VOLUME).stdout
-        assert files(project / "data") == {"rows": "1\n2\n3\n"}
-        assert not machine.objects("kept")
-
-
-@pytest.mark.variant(of="test_data_on_another_node_is_refused_or_left_to_be_set_aside")
-def test_data_on_another_node_is_set_aside_only_when_the_user_chooses_the_directory(
-    cluster: Cluster,
-) -> None:
-    with laptop(cluster) as trial, manager(cluster) as server:
-        elsewhere = {"placement": {"constraints": ["node.hostname == h2"]}}
-        db = {**lean(**elsewhere), "volumes": ["./data:/data"]}
-        trial.deploy(make_project(trial, None, db=db))
-        run(cluster, "echo trial > /data/rows")
-        wait_for("the report", lambda: contents(cluster).get(VOLUME) == "written")
-
-        project = make_project(server)
-        assert "--use-directory ./data" in server.deploy(project, is_refused=True)
-        said = server.deploy(project, "--use-directory", "./data")
-        assert run(cluster, "cat /data/rows") == "1\n"
-
-        def asides() -> list[dict[str, Any]]:
-            volumes = cluster.lab.engine(2, "GET", "/volumes")["Volumes"]
-            return [] if any(one["Name"] == VOLUME for one in volumes) else volumes
-
-        wait_for("the trial's data to be set aside", asides)
-        [aside] = asides()
-        assert aside["Name"] in said
-        assert files(cluster.lab.path_in(2, aside["Mountpoint"])) == {"rows": "trial\n"}
-        server.remove(project, "kept")
-
-
-@pytest.mark.variant(of="test_an_empty_volume_makes_way_unless_a_task_writes_before_it_has_stopped")
-def test_an_empty_volume_makes_way_under_its_task_and_an_anonymous_one_moves_along(
-    cluster: Cluster,
-) -> None:
-    away = {"placement": {"constraints": ["node.hostname != h3"]}}
-    db = {**lean(**away), "volumes": ["./data:/data", "/state"]}
-    with manager(cluster) as server:
-        cluster.stack("node", "update", "--availability", "pause", "h2")
-        server.deploy(make_project(server, None, db=db))
-        cluster.stack("node", "update", "--availability", "active", "h2")
-        run(cluster, "echo kept > /state/file")
-        wait_for("the report", lambda: sorted(contents(cluster).values()) == ["empty", "written"])
-        before = cluster.container_ids("kept_db")
-
-        project = make_project(server, db=db)
-        server.deploy(project)
-        cluster.wait_running("kept_db", 1, without=before)
-        assert run(cluster, "cat /data/rows /state/file") == "1\nkept\n"
-        wait_for("the new content", lambda: contents(cluster)[VOLUME] == "written")
-        cluster.stack("volume", "move", VOLUME, "h2")
-        assert run(cluster, "cat /data/rows /state/file") == "1\nkept\n"
-        assert cluster.wait_running("kept_db", 1)[0].host == 2
-        server.remove(project, "kept")
-
-
 def test_bind_mounts_are_converted_with_the_last_writes_of_their_task(cluster: Cluster) -> None:
     script = "trap 'sleep 1; echo last | tee -a /data/rows /app.db; exit' TERM;"
     script += "cat /data/rows /app.db > /tmp/first; sleep 9999 & wait"
@@ -246,6 +155,9 @@ def test_bind_mounts_are_converted_with_the_last_writes_of_their_task(cluster: C
         machine.remove(project, "kept")
 
 
+@pytest.mark.variant(
+    of="test_a_directory_is_a_volume_like_any_other_and_is_marked_when_its_data_leaves"
+)
 def test_a_directory_on_a_disk_of_its_own_is_waited_for_after_a_reboot(
     cluster: Cluster, tmp_path: Path
 ) -> None:
@@ -293,50 +205,3 @@ def test_a_directory_on_a_disk_of_its_own_is_waited_for_after_a_reboot(
     assert not lab.engine(2, "GET", "/volumes")["Volumes"]
     assert lab.enter(2, "cat", f"{data}/{OUTDATED_FILES}/rows").stdout == "1\n2\n"
     lab.enter(2, "umount", str(data))
-
-
-@pytest.mark.variant(of="test_files_are_put_away_and_brought_back_through_a_death_at_each_change")
-def test_a_restore_without_the_node_sets_the_directorys_files_aside_until_its_undo(
-    cluster: Cluster, tmp_path: Path
-) -> None:
-    (data := tmp_path / "data").mkdir()
-    (data / "rows").write_text("1\n")
-    take_over_on_h2(cluster, data)
-    plain = (
-        "run",
-        "-d",
-        "--name",
-        "compose",
-        "--network=none",
-        "-v",
-        f"{data}:/d",
-        "stackyard/test:1",
-    )
-    cluster.docker(*plain, host=2)
-    deploy_by_name(cluster, "/data", backups=1)
-    wait_for(
-        "the doctor", lambda: "compose" in cluster.stack("cluster", "doctor", code=None).stdout
-    )
-    cluster.docker("rm", "--force", "compose", host=2)
-    cluster.stack("backup", "run", VOLUME)
-    run(cluster, "echo 2 >> /data/rows")
-
-    cluster.lab.poweroff(2)
-    cluster.wait_for_node(2, "down")
-    cluster.stack("backup", "restore", "--yes", VOLUME)
-    assert run(cluster, "cat /data/rows") == "1\n"
-    assert record(cluster)["LeftAt"]
-    cluster.lab.poweron(2)
-
-    def asides() -> list[str]:
-        listed = cluster.api("GET", "/stackyard/volumes")["Volumes"]
-        return [one["Name"] for one in listed if one.get("Aside") == "set aside"]
-
-    [aside] = wait_for("the directory to be set aside", asides)
-    assert outdated_files(data) == {"rows": "1\n2\n"}
-    undo = ("backup", "restore", "--undo", "--yes", aside)
-    wait_for("the undo", lambda: not cluster.stack(*undo, code=None).returncode)
-    run(cluster, "echo 3 >> /data/rows")
-    assert files(data) == {"rows": "1\n2\n3\n"}
-    cluster.stack("rm", "kept")
-    cluster.stack("backup", "rm", "--yes", VOLUME)

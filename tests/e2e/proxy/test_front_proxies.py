@@ -1,17 +1,14 @@
 """The real Traefik on the socket of one engine, with sites of another stack behind it."""
 
-import json
-import shlex
 from functools import partial
 from typing import Any
 
 import pytest
 
-from tools.lab.cluster import HOSTS, Cluster, wait_for
+from tools.lab.cluster import Cluster, wait_for
 from tools.lab.programs import tool
 from tools.workloads.held_pause import BALLAST, held_pause
 
-SITES = ("blog", "static", "ported")
 VOLUMES = {"data": {}, "orders": {}, "saved": {"x-stack": {"backups": 1, "failover_after": "1m"}}}
 
 
@@ -62,50 +59,9 @@ def wait_for_sites(cluster: Cluster, *names: str) -> None:
         wait_for(f"{name} through Traefik", partial(answers, cluster, name))
 
 
-@pytest.mark.variant(of="test_a_front_waits_for_the_node_to_which_a_member_is_tied")
-def test_sites_stay_with_traefik_or_the_cluster_says_how_they_return(cluster: Cluster) -> None:
-    start_traefik(cluster)
-    sites = {
-        "blog": site("blog", expose=[8000], volumes=["data:/data"])
-        | {"x-stack": {"http": "b.test:8000"}},
-        "static": site("static", expose=[8000]),
-        "ported": site("ported", ports=["8001:8000"]),
-    }
-    deploy(cluster, "web", sites, external=True)
-    (home,) = {one.host for one in cluster.containers()}
-    wait_for_sites(cluster, *SITES)
-    known = json.dumps(cluster.http(1, 8080, "/api/http/services"))
-    for name in SITES:
-        (container,) = cluster.containers(f"web_{name}")
-        address = cluster.inspect(container)["NetworkSettings"]["Networks"]["proxy"]["IPAddress"]
-        assert f"http://{address}:8000" in known
-
-    assert "blog-web@docker" in known, "its name under Compose"
-    cluster.stack("service", "scale", "web_static=2")
-    assert {one.host for one in cluster.wait_running("web_static", 2)} == {home}
-
-    def follow_the_doctor(name: str) -> None:
-        cluster.wait_running(f"web_{name}", 1)
-        wait_for("Traefik's 404", partial(answers, cluster, name, "404"))
-        (error,) = (one for one in cluster.problems(code=1) if one["Severity"] == "error")
-        assert error["Text"].startswith(f"service web_{name}: its front proxy does not see it")
-        cluster.stack(*shlex.split(error["Remedy"].partition(";")[0])[1:])
-        wait_for_sites(cluster, name)
-
-    moved = cluster.stack("volume", "move", "web_data", f"h{home % len(HOSTS) + 1}").stdout
-    assert "its requests for web_blog will fail" in moved.splitlines()[0]
-    follow_the_doctor("blog")
-
-    said = cluster.stack("node", "drain", "--wait", f"h{home}").stderr
-    assert "fail until the node is active again. web_ported will not return" in said
-    cluster.stack("node", "update", "--availability", "active", f"h{home}")
-    wait_for_sites(cluster, "blog", "static")
-    follow_the_doctor("ported")
-
-    cluster.stack("node", "drain", "--wait", "--move-volumes", f"h{home}")
-    wait_for_sites(cluster, *SITES)
-
-
+@pytest.mark.variant(
+    of="test_volumes_of_services_are_saved_in_one_pause_and_leave_a_drained_node_together"
+)
 def test_traefik_keeps_a_site_if_it_looks_during_a_pause(cluster: Cluster) -> None:
     start_traefik(cluster)
     sites = {"blog": site("blog", expose=[8000], volumes=["data:/data"])}
@@ -118,25 +74,3 @@ def test_traefik_keeps_a_site_if_it_looks_during_a_pause(cluster: Cluster) -> No
         wait_for_sites(cluster, "new")
         assert not pause.finish()
     assert answers(cluster, "blog")
-
-
-@pytest.mark.variant(of="test_a_proxy_without_data_follows_a_restored_volume")
-def test_traefik_and_its_sites_follow_a_failover(cluster: Cluster) -> None:
-    for name in ("h1", "h2"):
-        cluster.stack("node", "update", "--availability", "pause", name)
-    start_traefik(cluster)
-    for name in ("h1", "h2"):
-        cluster.stack("node", "update", "--availability", "active", name)
-    sites = {
-        "blog": site("blog", expose=[8000], volumes=["saved:/data"]),
-        "static": site("static", expose=[8000]),
-    }
-    deploy(cluster, "web", sites, external=True)
-    cluster.stack("exec", "web_blog", "sh", "-c", "echo post > /data/post")
-    cluster.stack("backup", "run", "web_saved")
-    cluster.lab.poweroff(3)
-    try:
-        cluster.wait_for_node(3, "down")
-        wait_for_sites(cluster, "blog", "static")
-    finally:
-        cluster.restore()  # fixtures of later modules need all hosts

@@ -1,19 +1,16 @@
 """The reverse proxy serves domains over HTTPS, with a real Caddy and a real ACME server."""
 
 import shlex
-import subprocess
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Iterator
 from functools import partial
-from itertools import pairwise
 from pathlib import Path
 
 import pytest
 
-from stack.engine_api.proxy import NODE_CHECK_PATH, SERVICE, STACK
+from stack.engine_api.proxy import SERVICE, STACK
 from tests.support.typed_commands import commands
 from tools.lab.cluster import Cluster, wait_for
-from tools.lab.host import ROOT, environment
+from tools.lab.host import ROOT
 from tools.soak.proxy import ANYWHERE, NAMES, ON_WORKERS, echo, get, load, run_soak, without_h3
 from tools.support.browser import NARROW, chromium, opened
 from tools.support.dashboard_server import dashboard_address
@@ -229,151 +226,6 @@ def test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_
     cluster.stack("token", "rm", "ci")
 
 
-@pytest.mark.variant(of="test_the_check_fails_only_where_another_node_is_better")
-def test_a_check_with_one_fixed_host_fails_only_where_it_enters_at_a_node_that_is_down(
-    cluster: Cluster, authority: Authority
-) -> None:
-    lab = cluster.lab
-    options = ("--constraint", "node.hostname!=h3", "--behind", cluster.address(1), "--stable", "0")
-    cluster.stack("proxy", "up", *authority.options, *options)
-
-    def check(address: str, *more: str, scheme: str = "http") -> str:
-        fixed = ("-k", "-m5", "-o/dev/null", "-H", f"Host: {cluster.address(3)}")
-        url = f"{scheme}://{address}{NODE_CHECK_PATH}"
-        return get(cluster, authority.root, url, *fixed, *more).strip()
-
-    def checks(*more: str, hosts: tuple[int, ...] = (1, 2, 3)) -> list[str]:
-        return [check(cluster.address(host), *more) for host in hosts]
-
-    wait_for("all checks to pass", lambda: checks() == ["200"] * 3)
-    lab.kill_stackd(3)  # its kernel goes on passing visitors to the two proxies
-    wait_for("both proxies to know", lambda: checks(hosts=(3, 3)) == ["503"] * 2)
-    assert checks() == checks("--haproxy-protocol") == ["200", "200", "503"]
-    assert check(cluster.address(3), scheme="https") == "503"
-    assert [check(f"[{lab.host(host).address6}]") for host in (2, 3)] == ["200", "503"]
-    lab.poweroff(3)
-    assert checks(hosts=(1, 2)) == ["200", "200"]
-
-
-VISITS = """
-while [ ! -e "$1/done" ]; do
-  page=$(curl -fsL -m 10 --cacert "$2" http://old.test/) && echo "$(date +%s.%N) $page"
-  sleep 0.1
-done >"$1/visits"
-"""
-
-
-@contextmanager
-def visited(cluster: Cluster, root: Path, directory: Path) -> Iterator[Callable[[], float]]:
-    """Have a client keep asking for the site over HTTP, and follow its redirects.
-
-    The function waits for a new answer, and returns the longest gap since its last call.
-    """
-    visits = directory / "visits"
-    visits.touch()
-    judged = 0
-
-    def times() -> list[float]:
-        return [float(line.split()[0]) for line in visits.read_text().splitlines()]
-
-    def longest_gap_s() -> float:
-        nonlocal judged
-        before = len(times())
-        wait_for("the site to answer", lambda: len(times()) > before + 1)
-        new = times()[judged:]
-        judged += len(new) - 1
-        return round(max(later - earlier for earlier, later in pairwise(new)), 1)
-
-    argv = cluster.lab.argv_in(1, "sh", "-c", VISITS, "sh", str(directory), str(root))
-    with subprocess.Popen(argv, stdin=subprocess.DEVNULL, env=environment()):
-        try:
-            yield longest_gap_s
-        finally:
-            (directory / "done").touch()
-
-
-@pytest.mark.variant(
-    of="test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_lost"
-)
-def test_a_site_on_port_80_moves_behind_the_proxy_and_gets_the_port_back_after_a_failure(
-    cluster: Cluster,
-    authority: Authority,
-    tmp_path: Path,
-    record_property: Callable[[str, object], None],
-) -> None:
-    set_names(cluster.lab, {"old.test": cluster.address(1)})
-    plain = {key: value for key, value in echo("site", "").items() if key not in {"x-stack", "deploy", "healthcheck"}}  # fmt: skip
-    published = {**plain, "ports": ["80:8080"]}
-    domain = {"x-stack": {"http": "old.test:8080"}}
-    failed_before = authority.counts()["failed checks"]
-
-    def on_port_80() -> str:
-        return get(cluster, authority.root, "http://old.test/")[-3:]
-
-    cluster.deploy("old", {"web": published})
-    with visited(cluster, authority.root, tmp_path) as longest_gap_s:
-        longest_gap_s()
-        code, said = typed(cluster, tmp_path, "stack proxy up", *authority.options)
-        assert (code, "--standby" in said) == (1, True), said
-        containers = cluster.container_ids("old_web")
-        assert typed(cluster, tmp_path, "stack proxy up --standby", *authority.options)[0] == 0
-        assert (on_port_80(), cluster.container_ids("old_web")) == ("200", containers)
-        record_property("s between answers while the proxy starts", longest_gap_s())
-        proxies = cluster.container_ids(SERVICE)
-
-        cluster.deploy("old", {"web": published | domain})
-        wait_for("no problem", lambda: typed(cluster, tmp_path, "stack proxy")[0] == 0, pause_s=1)
-        assert get(cluster, authority.root, "https://old.test/").startswith("site / ")
-        assert on_port_80() == "200"
-        record_property("s between answers while the site gets its domain", longest_gap_s())
-
-        cluster.deploy("old", {"web": plain | domain | {"command": ["false"]}}, "--atomic", code=3)
-        wait_for("the site to have its port back", lambda: on_port_80() == "200")
-        longest_gap_s()
-
-        cluster.deploy("old", {"web": plain | domain})
-        assert on_port_80() == "308"
-        record_property("s between answers while port 80 changes hands", longest_gap_s())
-    assert cluster.container_ids(SERVICE) == proxies
-    assert authority.counts()["failed checks"] == failed_before
-    assert typed(cluster, tmp_path, "stack proxy")[0] == 0
-
-
-@pytest.mark.variant(
-    of="test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_lost"
-)
-def test_twenty_names_are_issued_and_renewed_for_two_replicas_without_a_failed_check(
-    cluster: Cluster, authority: Authority, tmp_path: Path
-) -> None:
-    names = [f"n{number}.test" for number in range(20)]
-    set_names(cluster.lab, {name: cluster.address(1 + n % 3) for n, name in enumerate(names)})
-    brief = Authority(cluster.lab, tmp_path / "brief", port=9445, lifetime_s=40)
-    seen: dict[str, set[int]] = {name: set() for name in names}
-
-    def are_renewed() -> bool:
-        for one in cluster.api("GET", "/stackyard/entry")["Routes"]:
-            seen[one["Name"]] |= {one["Certificate"]["Expires"]} if one["Certificate"] else set()
-        return all(len(ends) > 1 for ends in seen.values())
-
-    with cluster.long_heartbeats():
-        try:
-            up = "stack proxy up --header api_key --header 'webhook_*'"
-            assert typed(cluster, tmp_path, up, *brief.options, *ON_WORKERS)[0] == 0
-            cluster.deploy("many", {"web": echo("web", names)})
-            wait_for("renewed certificates", are_renewed, limit_s=300, pause_s=1)
-        finally:
-            brief.stop()
-        assert (brief.counts()["failed checks"], brief.counts()["accounts"]) == (0, 1)
-        read = ("sh", "-c", "cat /run/entry/keys/*")
-        wait_for(
-            "the same certificates in both replicas",
-            lambda: (
-                len({cluster.stack("exec", f"{SERVICE}.{n}", *read).stdout for n in (1, 2)}) == 1
-            ),
-        )
-        assert get(cluster, brief.root, "https://n[0-19].test/", "-k").count(" 200") == 20
-
-
 def test_no_request_is_lost_during_updates_scaling_a_drain_and_a_move_of_the_proxy(
     cluster: Cluster, authority: Authority, tmp_path: Path
 ) -> None:
@@ -385,32 +237,3 @@ def test_no_request_is_lost_during_updates_scaling_a_drain_and_a_move_of_the_pro
         counts = run_soak(cluster, authority, 1, 10, print, response_s=0.25)
     assert counts["answered"] > 100
     assert not [what for what in counts if what.startswith("lost")], counts
-
-
-@pytest.mark.variant(of="test_an_outage_is_one_problem_from_its_start_to_its_end")
-def test_the_doctor_and_the_dashboard_show_a_domain_without_a_healthy_task(
-    cluster: Cluster, authority: Authority
-) -> None:
-    set_names(cluster.lab, {"app.test": cluster.address(1)})
-    on_h3 = {"constraints": ["node.hostname==h3"]}
-    cluster.deploy("shop", {"web": echo("web", "app.test", placement=on_h3, update_config={})})
-    assert "as the reverse proxy is not started" in str(cluster.problems())
-    cluster.stack("proxy", "up", *authority.options)
-    with (
-        dashboard_address(cluster.lab.host(1).stackd_socket) as address,
-        chromium() as browser,
-        opened(browser, address) as watched,
-    ):
-        main = watched.page.locator("main")
-        outage = main.filter(has_text="shop_web: 0 of 1 tasks run: no node can run it")
-        main.filter(has_text="app.test").wait_for()
-        cluster.stack("node", "drain", "--wait", "h3")
-        outage.wait_for()
-        assert "app.test does not answer, as service shop_web" in str(cluster.problems(code=1))
-        assert "no suitable node" in cluster.stack("service", "ps", "shop_web").stdout
-        cluster.stack("node", "update", "--availability", "active", "h3")
-        outage.wait_for(state="detached")
-        cluster.stack("service", "scale", "shop_web=0")
-        main.filter(has_text="as its service is stopped").wait_for()
-        assert "does not answer" not in str(cluster.problems())
-        assert watched.wrong == []

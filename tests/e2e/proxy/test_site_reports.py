@@ -2,6 +2,8 @@
 
 import json
 
+import pytest
+
 from tools.lab.cluster import Cluster, idle, lean, wait_for
 from tools.soak.proxy import get
 from tools.support.browser import chromium, opened
@@ -18,6 +20,7 @@ SITE = {
 }
 
 
+@pytest.mark.variant(of="test_connections_go_to_the_best_tasks_and_none_is_stopped")
 def test_a_stopped_database_a_failed_check_and_a_closed_port_are_shown(
     cluster: Cluster, tmp_path
 ) -> None:

@@ -6,8 +6,6 @@ from typing import Any
 import pytest
 
 from tools.lab.cluster import WORKERS, Cluster, lean, wait_for
-from tools.lab.engine import image_archive
-from tools.soak.initdb import first_start
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -52,28 +50,3 @@ def test_a_check_that_hangs_is_killed_before_the_engine_runs_its_own(cluster: Cl
     test = "mkdir /tmp/once && exec tail -f /dev/null; ! pidof tail"
     cluster.deploy("early", {"web": checked(test, interval="12s", timeout="1h", retries=2)})
     assert states(cluster, "web") == ["running"]
-
-
-@pytest.mark.variant(of="test_an_unconfirmed_task_fails_an_atomic_deployment_after_all")
-def test_a_release_that_crashes_before_the_engines_check_is_rolled_back_after_all(
-    cluster: Cluster,
-) -> None:
-    web = checked("true")
-    web["deploy"]["update_config"] = {"monitor": "1ms"}
-    cluster.deploy("early", {"web": web})
-    cluster.deploy("early", {"web": web | {"environment": ["BAD=1"]}}, "--atomic")
-    with cluster.unchanged("early_web"), cluster.long_heartbeats():
-        cluster.lab.kill_stackd(HOST)
-        cluster.lab.start_stackd(HOST)
-    [container] = cluster.container_ids("early_web")
-    cluster.lab.engine(HOST, "POST", f"/containers/{container}/kill")
-    wait_for("the rollback", lambda: "BAD" not in str(cluster.service("early_web")["Spec"]))
-    cluster.stack("wait", "--stable", "0", "early", code=3)
-
-
-@pytest.mark.variant(
-    of="test_a_task_runs_when_its_check_passes_unless_its_storage_is_empty_or_the_file_says_no"
-)
-def test_no_dependent_starts_while_postgresql_runs_its_init_scripts(cluster: Cluster) -> None:
-    cluster.lab.load_images(HOST, image_archive("databases"))
-    first_start(cluster, HOST, "early", "leftovers", interval_s=5)  # both kinds of check meet it

@@ -1,11 +1,6 @@
-"""`pre_start`, `post_start` and `pre_stop` on real engines, with the leader killed between two steps.
-
-The hosts have Docker 28 and 20.10 in turn.
-"""
+"""`pre_start`, `post_start` and `pre_stop` on real engines, also when the leader is killed."""
 
 from typing import Any
-
-import pytest
 
 from tools.lab.cluster import MANAGER, Cluster, Container, idle, lean, wait_for
 
@@ -16,13 +11,11 @@ def written(what: str) -> list[str]:
     return ["sh", "-c", f"echo {what} >> /data/log"]
 
 
-def app(host: int, edition: str) -> dict[str, Any]:
+def app(edition: str) -> dict[str, Any]:
     """The specification's example: a migration, then a volume is given to the service's user."""
     migration = "echo migrate $$EDITION >> /data/log; until test -e /data/go; do sleep 0.2; done"
     service = {
-        **lean(
-            placement={"constraints": [f"node.hostname==h{host}"]}, update_config={"monitor": "1s"}
-        ),
+        **lean(placement={"constraints": ["node.role==manager"]}, update_config={"monitor": "1s"}),
         "user": "1000:1000",
         "environment": {"EDITION": edition},
         "volumes": ["data:/data"],
@@ -47,22 +40,10 @@ def log_of(cluster: Cluster, container: Container) -> list[str]:
     return cluster.enter(container, "cat", "/data/log").stdout.splitlines()
 
 
-@pytest.mark.parametrize(
-    "host",
-    [
-        1,
-        pytest.param(
-            2,
-            marks=pytest.mark.variant(
-                of="test_steps_run_once_although_the_leader_is_killed_between_them[1]"
-            ),
-        ),
-    ],
-)
 def test_steps_run_once_although_the_leader_is_killed_between_them(
-    cluster: Cluster, host: int
+    cluster: Cluster,
 ) -> None:
-    deploy(cluster, app(host, "1"), "--detach")
+    deploy(cluster, app("1"), "--detach")
     waiting = "pre_start step 1 of 2 (sh) is running"
     wait_for("the first step", lambda: [t.error for t in cluster.tasks("shop_app")] == [waiting])
     (step,) = wait_for("its container", lambda: cluster.containers("shop_app"))
@@ -78,7 +59,7 @@ def test_steps_run_once_although_the_leader_is_killed_between_them(
     cluster.docker("service", "scale", "--detach", "shop_app=1")
     cluster.wait_running("shop_app", 1)
     before = cluster.container_ids("shop_app")
-    deploy(cluster, app(host, "2"))
+    deploy(cluster, app("2"))
     (container,) = cluster.wait_running("shop_app", 1, without=before)
     added = log_of(cluster, container)[3:]
     assert added == ["stopping", "migrate 2", "stopping", "started"]

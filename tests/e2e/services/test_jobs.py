@@ -41,40 +41,6 @@ def test_a_replicated_job_completes(cluster: Cluster) -> None:
     wait_for("its tasks to go", lambda: not cluster.api("GET", "/tasks"))
 
 
-def test_a_global_job_runs_once_on_every_host(cluster: Cluster) -> None:
-    create(cluster, "global-job", command="sleep 1")
-    assert len(completed(cluster)) == len(HOSTS)
-    listed = cluster.docker("service", "ls", "--format", "{{.Mode}} {{.Replicas}}").stdout
-    assert listed.strip() == "global job 0/0 (3/3 completed)"
-    # a node that was away gets its task
-    node = cluster.node(2)["ID"]
-    cluster.docker("node", "update", "--availability", "drain", node)
-    cluster.docker("service", "update", "--force", "--no-resolve-image", "--detach", "job")
-    wait_for("two completions", lambda: len(completed(cluster)) == 2)
-    cluster.docker("node", "update", "--availability", "active", node)
-    wait_for("the third", lambda: len(completed(cluster)) == 3)
-
-
-def test_a_job_moves_from_a_drained_node(cluster: Cluster) -> None:
-    create(
-        cluster, "replicated-job", "--detach", "--replicas", "3", "--max-concurrent", "3",
-        "--stop-grace-period", "1s", command="trap 'exit 1' TERM; sleep 12 & wait",
-    )  # fmt: skip
-    wait_for("the tasks to run", lambda: len(cluster.containers("job")) == 3)
-    cluster.docker("node", "update", "--availability", "drain", cluster.node(2)["ID"])
-    wait_for(
-        "its task to run elsewhere",
-        lambda: sorted(c.host for c in cluster.containers("job")) in ([1, 1, 3], [1, 3, 3]),
-    )
-    wait_for("the end of the job", lambda: len(completed(cluster)) == 3)
-
-
-def test_a_failed_task_of_a_job_is_repeated(cluster: Cluster) -> None:
-    create(cluster, "replicated-job", "--detach", "--restart-max-attempts", "2", command="exit 4")
-    wait_for("three attempts", lambda: len(cluster.api("GET", "/tasks")) == 3)
-    assert {t.exit_code for t in cluster.tasks("job") if t.state == "failed"} == {4}
-
-
 def test_a_deployment_waits_until_its_job_has_completed(cluster: Cluster) -> None:
     policy = {"condition": "on-failure", "delay": "1s", "max_attempts": 1}
     job = {

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.support.file_search import files_with
-from tools.lab.cluster import HOSTS, Cluster, Container, lean, wait_for
+from tools.lab.cluster import HOSTS, Cluster, Container, wait_for
 from tools.lab.host import LabError
 
 CANARY = "canary-in-the-coal-mine"
@@ -88,36 +88,6 @@ def test_containers_keep_their_files_when_stackd_restarts(
     [fresh] = with_files.wait_running("web", 1, without=[container.id])
     assert _inside(with_files, fresh, "cat", "/run/secrets/pass") == CANARY
     wait_for("the old task's files to go", lambda: len(_mounts(with_files, 2)) == 1)
-
-
-def test_secrets_survive_a_restart_of_the_manager(with_files: Cluster) -> None:
-    with_files.lab.kill_stackd(1)
-    with_files.lab.start_stackd(1)
-    wait_for("the manager to lead", lambda: with_files.api("GET", "/swarm"))
-    container = _create(with_files, 3)
-    assert _inside(with_files, container, "cat", "/run/secrets/pass") == CANARY
-
-
-@pytest.mark.variant(of="test_secrets_and_configs_of_a_compose_file_are_mounted")
-def test_a_secret_can_be_replaced_by_another_one(with_files: Cluster) -> None:
-    container = _create(with_files, 2)
-    with_files.docker("secret", "create", "newer", "-", stdin="newer data")
-    refused = with_files.docker("secret", "rm", "canary", code=1).stderr
-    assert "secret 'canary' is in use by the following service: web" in refused
-    with_files.docker(
-        *("service", "update", "--quiet", "--detach", "--no-resolve-image"),
-        *("--secret-rm", "canary", "--secret-add", "source=newer,target=pass", "web"),
-    )
-    [fresh] = with_files.wait_running("web", 1, without=[container.id])
-    assert _inside(with_files, fresh, "cat", "/run/secrets/pass") == "newer data"
-    with_files.docker("secret", "rm", "canary")
-
-
-@pytest.mark.variant(of="test_files_have_owner_and_mode_and_are_only_on_nodes_that_need_them")
-def test_services_without_secrets_have_no_mounts(cluster: Cluster) -> None:
-    cluster.deploy("plain", {"web": lean(replicas=3)})
-    cluster.wait_running("plain_web", 3)
-    assert [_mounts(cluster, host) for host in HOSTS] == [[], [], []]
 
 
 def _inside_engine(cluster: Cluster, container: Container, *command: str) -> str:

@@ -182,10 +182,9 @@ WRONG: dict[str, dict[str, Any]] = {
 }
 
 
-@pytest.mark.parametrize("place", WRONG)
-def test_an_invalid_member_is_rejected_with_its_place(cluster: Cluster, place: str) -> None:
-    container = {"Image": IMAGE, **WRONG[place]}
-    spec = {"Name": "wrong", "TaskTemplate": {"ContainerSpec": container}}
-    with pytest.raises(LabError, match=r": 400 ") as refused:
-        cluster.api("POST", "/services/create", spec)
-    assert place in str(refused.value)
+def test_an_invalid_member_is_rejected_with_its_place(cluster: Cluster) -> None:
+    for place, members in WRONG.items():
+        spec = {"Name": "wrong", "TaskTemplate": {"ContainerSpec": {"Image": IMAGE, **members}}}
+        with pytest.raises(LabError, match=r": 400 ") as refused:
+            cluster.api("POST", "/services/create", spec)
+        assert place in str(refused.value)

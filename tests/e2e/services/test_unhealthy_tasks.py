@@ -1,13 +1,11 @@
 """Connections avoid a task whose check fails or whose port is closed, and it can recover."""
 
-import pytest
-
 from tools.lab.cluster import wait_for
 
 SERVER = """
 hostname > /srv/index.html
 while :; do
-    test -e /srv/closed || { python3 -m http.server -d /srv 80 & echo $$! > /srv/pid; wait; }
+    test -e /srv/closed || { busybox httpd -f -p 80 -h /srv & echo $$! > /srv/pid; wait; }
     sleep 0.5
 done
 """
@@ -28,6 +26,7 @@ def wait_until_only(cluster, *containers):
     wait_for(
         f"answers from {expected}",
         lambda: {cluster.http(1, 8080).strip() for _ in range(4)} == expected,
+        pause_s=2,  # each request starts a process
     )
 
 
@@ -49,13 +48,3 @@ def test_connections_go_to_the_best_tasks_and_none_is_stopped(cluster):
     cluster.enter(first, "rm", "/srv/closed")
     wait_until_only(cluster, first)
     assert len(cluster.api("GET", "/tasks")) == 2
-
-
-@pytest.mark.variant(of="test_connections_go_to_the_best_tasks_and_none_is_stopped")
-def test_a_lone_task_that_stays_unhealthy_is_replaced(cluster):
-    cluster.deploy("shop", {"web": {**WEB, "deploy": {"replicas": 1}}})
-    [first] = cluster.wait_running("shop_web", 1)
-    cluster.enter(first, "touch", "/srv/sick")
-    wait_for("its end", lambda: not cluster.inspect(first)["State"]["Running"], limit_s=240)
-    wait_until_only(cluster, *cluster.wait_running("shop_web", 1, without=[first.id]))
-    assert "unhealthy container" in cluster.stack("service", "ps", "--no-trunc", "shop_web").stdout

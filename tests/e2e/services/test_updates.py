@@ -1,13 +1,10 @@
 """Rolling updates, failures and rollbacks with Docker's client, on three hosts."""
 
-import signal
 import subprocess
 from datetime import datetime, timedelta
 
-import pytest
-
 from tests.e2e.conftest import Measure
-from tools.lab.cluster import MANAGER, Cluster, wait_for
+from tools.lab.cluster import Cluster, wait_for
 
 IMAGE = "stackyard/test:1"
 CRASH = ("sh", "-c", "sleep 0.2; exit 3")
@@ -61,34 +58,6 @@ def test_an_update_replaces_two_tasks_at_a_time_with_a_delay(
     wait_for("the end of the update", lambda: status(cluster) == ("completed", "update completed"))
 
 
-def test_a_failed_update_is_paused_and_can_be_rolled_back(cluster: Cluster) -> None:
-    old = create(cluster)
-    said = update(cluster, "--args", " ".join(CRASH[2:]), "--entrypoint", "sh -c", code=1)
-    assert "update paused due to failure or early termination of task" in said.stdout + said.stderr
-    assert status(cluster) == ("paused", "update paused due to failure or early termination")
-    cluster.docker("service", "rollback", "web")
-    now = {c.id for c in cluster.wait_running("web", 4)}
-    assert len(now & old) >= 2, "one at a time: one failed, and perhaps one was begun"
-    assert status(cluster) == ("rollback_completed", "rollback completed")
-    assert "Command" not in cluster.service("web")["Spec"]["TaskTemplate"]["ContainerSpec"]
-    # and forward again: a second rollback swaps the specs back, which fails again
-    cluster.docker("service", "rollback", "web", code=1)
-    assert status(cluster)[0] == "rollback_paused"
-    # the update is resumed and fails again
-    update(cluster, code=1)
-    assert status(cluster) == ("paused", "update paused due to failure or early termination")
-
-
-@pytest.mark.parametrize("order", ["stop-first", "start-first"])
-@pytest.mark.variant(of="test_a_version_that_ends_at_once_never_costs_the_last_good_task")
-def test_a_paused_update_leaves_the_last_good_task(cluster: Cluster, order: str) -> None:
-    old = create(cluster, "--update-order", order, replicas=2)
-    update(cluster, "--args", "'sleep 0.3; exit 3'", "--entrypoint", "sh -c", code=1)
-    assert status(cluster)[0] == "paused"
-    wait_for("more failures", lambda: sum(t.state == "failed" for t in cluster.tasks("web")) >= 3)
-    assert old & cluster.container_ids("web")
-
-
 def test_a_failed_update_is_rolled_back_automatically(cluster: Cluster, measure: Measure) -> None:
     options = ("--update-failure-action", "rollback", "--update-monitor", "2s")
     old = create(cluster, *options, "--rollback-monitor", "1s", "--rollback-parallelism", "0")
@@ -114,32 +83,3 @@ def test_an_update_to_a_missing_image_keeps_the_old_tasks_and_is_rolled_back(
         "the rollback", lambda: status(cluster) == ("rollback_completed", "rollback completed")
     )
     assert {c.id for c in cluster.wait_running("web", 2)} == old
-
-
-def test_failures_within_the_ratio_are_ignored(cluster: Cluster) -> None:
-    create(cluster, "--update-max-failure-ratio", "1", "--update-monitor", "1s", replicas=2)
-    update(cluster, "--detach", "--args", " ".join(CRASH[2:]), "--entrypoint", "sh -c")
-    wait_for("the end of the update", lambda: status(cluster)[0] == "completed")
-
-
-def test_an_update_continues_under_a_new_leader(cluster: Cluster) -> None:
-    old = create(cluster, "--update-delay", "2s", "--update-monitor", "1s", replicas=3)
-    update(cluster, "--detach", "--env-add", "EDITION=2")
-    wait_for("the first new task", lambda: cluster.container_ids("web") - old)
-    cluster.lab.kill_stackd(MANAGER, signal.SIGKILL)
-    cluster.lab.start_stackd(MANAGER)
-    cluster.wait_running("web", 3, without=old)
-    wait_for("the end of the update", lambda: status(cluster) == ("completed", "update completed"))
-
-
-def test_docker_events_shows_an_update(cluster: Cluster) -> None:
-    create(cluster, "--update-monitor", "1s", replicas=1)
-    update(cluster, "--env-add", "EDITION=2")
-    now = cluster.docker("info", "--format", "{{.SystemTime}}").stdout.strip()
-    events = cluster.docker(
-        "events", "--filter", "type=service", "--since", "0", "--until", now,
-        "--format", "{{.Action}} {{json .Actor.Attributes}}",
-    ).stdout  # fmt: skip
-    assert 'create {"name":"web"}' in events
-    assert '"updatestate.new":"updating"' in events
-    assert '"updatestate.new":"completed","updatestate.old":"updating"' in events

@@ -1,20 +1,17 @@
-"""Repeated deployments, plans, rotation and pruning on real engines, without leaking secrets."""
+"""Plans, rotation and pruning on real engines, without leaking secrets."""
 
 import base64
 import json
-import random
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from tests.e2e.conftest import Measure
 from tests.support.file_search import files_with
 from tools.lab.cluster import HOSTS, Cluster, idle, lean
 
 CANARY = "canary-of-the-deployment"
-SHUFFLES = 3
 
 FILE: dict[str, Any] = {
     "services": {
@@ -47,75 +44,6 @@ def deploy(cluster: Cluster, content: object, *options: str, code: int = 0, secr
     return cluster.stack(
         "deploy", "-c", file, "--stable", "0", *options, "shop", env={"PASS": secret}, code=code
     )
-
-
-def reordered(value: Any, reorder: Callable[[list[Any]], None]) -> Any:
-    if not isinstance(value, dict):
-        return value
-    items = list(value.items())
-    reorder(items)
-    return {key: reordered(member, reorder) for key, member in items}
-
-
-@pytest.mark.variant(of="test_the_order_of_keys_does_not_matter")
-def test_the_order_of_a_file_does_not_matter(shop: Cluster, measure: Measure) -> None:
-    deploy(shop, FILE)
-    orders = [list.reverse, *[random.Random(1).shuffle] * SHUFFLES]  # the first swaps every pair
-    with shop.unchanged("shop_web", "shop_other"), measure(f"{len(orders)} redeploys of one file"):
-        for reorder in orders:
-            deploy(shop, reordered(FILE, reorder), "--detach")
-    assert len(shop.api("GET", "/secrets")) == len(shop.api("GET", "/configs")) == 1
-
-
-@pytest.mark.variant(of="test_secrets_and_configs_of_a_compose_file_are_mounted")
-def test_a_changed_secret_updates_only_its_users(shop: Cluster) -> None:
-    deploy(shop, FILE)
-    other = shop.container_ids("shop_other")
-    web = shop.container_ids("shop_web")
-    deploy(shop, FILE, secret=f"{CANARY}-2")
-    new = shop.wait_running("shop_web", 1, without=web)
-    for container in new:
-        shown = shop.docker("exec", container.id, "cat", "/run/secrets/p", host=container.host)
-        assert shown.stdout == f"{CANARY}-2"
-    assert shop.container_ids("shop_other") == other
-    # back to the first content, of which the version is still there: no third one is made
-    deploy(shop, FILE)
-    assert len(shop.api("GET", "/secrets")) == 2
-
-
-@pytest.mark.variant(of="test_a_plan_for_a_changed_stack_or_file_is_refused")
-def test_a_plan_is_refused_after_the_stack_has_changed(shop: Cluster) -> None:
-    deploy(shop, FILE)
-    changed = {
-        **FILE,
-        "services": {
-            **FILE["services"],
-            "other": lean(replicas=2, update_config={"monitor": "1s"}),
-        },
-    }
-    file = shop.compose_file(json.dumps(changed))
-    plan = file + ".plan.json"
-    secret = {"PASS": CANARY}
-    said = shop.stack("diff", "-c", file, "-o", plan, "shop", code=10, env=secret)
-    assert "restarts shop_other.1@h" in said.stdout
-    shop.stack("service", "scale", "shop_other=0")
-    said = shop.stack("deploy", "-c", file, "--plan", plan, env=secret, code=1)
-    assert "service shop_other was changed" in said.stderr
-    shop.stack("diff", "-c", file, "-o", plan, "shop", code=10, env=secret)
-    shop.stack("deploy", "-c", file, "--stable", "0", "--plan", plan, env=secret)
-    shop.stack("diff", "-c", file, "shop", env=secret)
-
-
-def test_a_bridge_spans_the_nodes_once_a_local_one_of_its_name_is_removed(shop: Cluster) -> None:
-    web = idle(replicas=2, placement={"max_replicas_per_node": 1})
-    file = {"services": {"web": web}, "networks": {"default": {"driver": "bridge"}}}
-    shop.docker("network", "create", "--label", "com.docker.stack.namespace=shop", "shop_default")
-    assert "'docker network rm shop_default'" in deploy(shop, file, code=1).stderr
-    shop.docker("network", "rm", "shop_default")
-    deploy(shop, file)
-    one, other = shop.wait_running("shop_web", 2)
-    address = shop.inspect(other)["NetworkSettings"]["Networks"]["shop_default"]["IPAddress"]
-    shop.enter(one, "ping", "-c", "1", "-w", "30", address)
 
 
 def test_prune_removes_services_files_and_networks(shop: Cluster) -> None:

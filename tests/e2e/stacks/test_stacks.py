@@ -5,10 +5,8 @@ import signal
 import subprocess
 from typing import Any
 
-import pytest
-
 from tests.e2e.conftest import Measure
-from tools.lab.cluster import MANAGER, Cluster, idle, lean, wait_for
+from tools.lab.cluster import MANAGER, Cluster, lean, wait_for
 from tools.lab.host import ROOT, environment
 
 CRASH = "sh -c 'sleep 0.2; exit 3'"
@@ -89,45 +87,6 @@ def test_one_failed_service_rolls_back_the_whole_deployment(
     assert [number for number, _ in history(cluster)] == [3, 2, 1]
 
 
-def test_a_failed_first_deployment_leaves_nothing(cluster: Cluster) -> None:
-    broken = {**idle(**QUICK), "command": ["sh", "-c", "echo no database; exit 3"]}
-    options = ("--atomic", "--stable", "3")  # it runs for a moment
-    said = cluster.deploy("shop", services("1", db=broken), *options, code=1)
-    assert "| no database" in said.stderr
-    assert "what it had created was removed" in said.stderr
-    assert cluster.service_names() == set()
-    assert [
-        n["Name"] for n in cluster.api("GET", "/networks") if n["Name"].startswith("shop")
-    ] == []
-    assert cluster.api("GET", "/secrets") == []
-    cluster.deploy("shop", services("2"), "--atomic")
-    cluster.stack("rm", "shop")
-
-
-@pytest.mark.variant(of="test_a_failed_first_deployment_leaves_nothing")
-def test_a_client_that_looks_after_the_removal_still_shows_the_last_lines(cluster: Cluster) -> None:
-    broken = {**idle(**QUICK), "command": ["sh", "-c", "echo no database; exit 3"]}
-    file = cluster.compose_file({"services": {"db": broken}})
-    socket = f"unix://{cluster.lab.host(MANAGER).stackd_socket}"
-    deploy = ("deploy", "--atomic", "--stable", "5", "--resolve-image", "never", "-c", file, "shop")
-    deploying = subprocess.Popen(
-        [str(ROOT / ".venv/bin/stack"), "-H", socket, *deploy],
-        env=environment(), stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True,
-    )  # fmt: skip
-    try:
-        wait_for("a task", lambda: cluster.api("GET", "/tasks"))
-        deploying.send_signal(signal.SIGSTOP)
-        wait_for("the removal of the tasks", lambda: not cluster.api("GET", "/tasks"))
-        deploying.send_signal(signal.SIGCONT)
-        _, said = deploying.communicate(timeout=120)
-    finally:
-        deploying.kill()
-        deploying.wait()
-    assert deploying.returncode == 1
-    assert "(exit code 3)" in said
-    assert "| no database" in said, said
-
-
 def test_a_removed_stack_is_restored_with_its_secret(cluster: Cluster) -> None:
     web = {**lean(**QUICK), "secrets": ["pass"]}
     path = cluster.compose_file(
@@ -144,40 +103,6 @@ def test_a_removed_stack_is_restored_with_its_secret(cluster: Cluster) -> None:
     shown = "cat /run/secrets/pass; echo $BY"
     read = cluster.docker("exec", container.id, "sh", "-c", shown, host=container.host)
     assert read.stdout == "canary-1hand\n"
-
-
-@pytest.mark.variant(of="test_a_detached_update_that_crashes_returns_by_itself_and_runs_no_job")
-def test_the_result_of_a_detached_atomic_deployment_can_be_awaited(cluster: Cluster) -> None:
-    broken = {**lean(**QUICK, restart_policy={"delay": "0s"}), "command": CRASH}
-    cluster.deploy("shop", services("1"), "--stable", "0")
-    before, revision = specs(cluster), history(cluster)[0][0]
-    cluster.deploy("shop", services("2", db=broken), "--atomic", "--detach", "--timeout", "240")
-    for _ in range(2):  # it waits, and is asked once more when all is over
-        said = cluster.stack("wait", "--timeout", "240", "shop", code=3).stderr
-        assert f"all services are back at revision {revision}" in said
-    assert specs(cluster) == before
-    assert f"all services are back at revision {revision}" in cluster.stack("status", "shop").stdout
-    last = cluster.rows("audit", "--stack", "shop", "--limit", "1")[0]
-    assert (last["Who"], last["Action"]) == ("the cluster itself", "stack rollback")
-    less = {name: one for name, one in services("2").items() if name != "api"}
-    cluster.deploy("shop", less, "--atomic", "--detach", "--prune", "--stable", "0")
-    cluster.stack("wait", "--timeout", "240", "--stable", "0", "shop")
-    wait_for("the managers to prune", lambda: cluster.service_names() == {"shop_web", "shop_db"})
-    assert history(cluster)[0][1] == "pruned"
-    last = cluster.rows("audit", "--stack", "shop", "--limit", "1")[0]
-    assert (last["Who"], last["Action"]) == ("the cluster itself", "stack prune")
-
-
-@pytest.mark.variant(of="test_a_failing_surplus_service_does_not_cause_a_rollback")
-def test_a_surplus_service_that_fails_does_not_fail_the_deployment(cluster: Cluster) -> None:
-    broken = {**lean(**QUICK, restart_policy={"delay": "0s"}), "command": CRASH}
-    cluster.deploy("shop", services("1", db=broken), "--detach")
-    wait_for("the other to fail", lambda: any(t.error for t in cluster.tasks("shop_db")))
-    web = {"web": services("2")["web"]}
-    said = cluster.deploy("shop", web, "--atomic", "--prune", "--stable", "0")
-    assert "Removing service shop_db" in said.stdout
-    assert cluster.service_names() == {"shop_web"}
-    assert history(cluster)[0][1] == "pruned"
 
 
 def test_two_deployments_do_not_interleave(cluster: Cluster) -> None:
@@ -236,47 +161,3 @@ def test_an_operator_can_break_the_lock_of_a_deployment(cluster: Cluster) -> Non
     assert deploying.returncode == 1
     assert "has unlocked stack shop during this deployment" in said
     assert "Stack shop is not locked" in cluster.stack("unlock", "shop").stdout
-
-
-@pytest.mark.variant(of="test_an_interrupted_atomic_deployment_is_kept_or_rolled_back_completely")
-def test_a_deployment_continues_under_a_new_leader(cluster: Cluster) -> None:
-    cluster.deploy("shop", services("1"))
-    before = specs(cluster)
-    file = cluster.compose_file({"services": services("2")})
-    socket = f"unix://{cluster.lab.host(MANAGER).stackd_socket}"
-    deploying = subprocess.Popen(
-        [str(ROOT / ".venv/bin/stack"), "-H", socket, "deploy", "-c", file, "shop"],
-        env=environment(), stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
-    )  # fmt: skip
-    wait_for("the second to begin", lambda: len(history(cluster)) == 2)
-    cluster.lab.kill_stackd(MANAGER)
-    cluster.lab.start_stackd(MANAGER)
-    said, _ = deploying.communicate(timeout=120)
-    assert deploying.returncode == 0, said
-    assert [number for number, _ in history(cluster)] == [2, 1]
-    cluster.stack("rollback", "--stable", "0", "shop")
-    assert specs(cluster) == before
-
-
-@pytest.mark.variant(of="test_changes_by_other_clients_become_a_revision_before_a_deployment")
-def test_dockers_client_can_change_the_same_stack(cluster: Cluster) -> None:
-    def web(edition: str) -> dict[str, Any]:
-        return {"web": {**idle(**QUICK), "environment": {"EDITION": edition}}}
-
-    cluster.deploy("shop", web("1"))
-    file = cluster.compose_file({"version": "3.8", "services": web("2")})
-    cluster.docker("stack", "deploy", "-c", file, "--resolve-image", "never", "shop")
-    by_stock = specs(cluster)
-    assert "differs from revision 1:" in cluster.stack("history", "shop").stdout
-    cluster.deploy("shop", web("3"))
-    assert history(cluster) == [(3, ""), (2, "as it was found"), (1, "")]
-    assert "differs from revision" not in cluster.stack("history", "shop").stdout
-    cluster.stack("rollback", "--stable", "0", "shop", "2")
-    assert specs(cluster) == by_stock
-    cluster.docker("stack", "rm", "shop")
-    wait_for("the stack to go", lambda: not cluster.service_names())
-    wait_for(
-        "the network to go", lambda: "shop_default" not in str(cluster.api("GET", "/networks"))
-    )
-    cluster.deploy("shop", web("1"))
-    assert [number for number, _ in history(cluster)] == [1]

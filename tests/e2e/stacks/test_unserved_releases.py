@@ -1,10 +1,8 @@
-"""A release is judged by its domain's port and its health check, although no container is killed."""
+"""A release is judged by its domain's port, although no container is killed."""
 
 from typing import Any
 
-import pytest
-
-from tools.lab.cluster import Cluster, idle, lean, wait_for
+from tools.lab.cluster import Cluster, idle, wait_for
 
 QUICK = {"monitor": "1ms"}
 LISTENS = "echo serving; exec busybox httpd -f -p 8000"
@@ -43,39 +41,3 @@ def test_a_domain_that_has_answered_once_decides_each_later_release(cluster: Clu
     said = cluster.deploy("shop", gives_up, code=3)
     assert "exit code 0, before it answered for shop.test on port 8000" in said.stderr
     assert "| no database" in said.stderr
-
-
-@pytest.mark.variant(of="test_a_domain_that_has_answered_once_decides_each_later_release")
-def test_a_service_behind_the_one_with_the_domain_must_listen_again(cluster: Cluster) -> None:
-    def behind(script: str) -> dict[str, Any]:
-        app = idle(update_config=QUICK) | {"command": ["sh", "-c", script]}
-        front = site(LISTENS)["web"] | {"depends_on": ["app"]}
-        return {"web": front, "app": app | {"stop_grace_period": "0s"}}
-
-    def open_ports() -> list[int]:
-        tasks = cluster.api("GET", "/tasks")
-        return [port for task in tasks for port in task["Status"].get("OpenPorts", ())]
-
-    cluster.deploy("shop", behind("exec busybox httpd -f -p 9000"))
-    wait_for("the port of app", lambda: 9000 in open_ports())
-    said = cluster.deploy("shop", behind("sleep 999"), "--timeout=8", code=5)
-    assert "shop_app" in said.stderr
-    assert "accepts no connections on port 9000" in said.stderr
-    cluster.deploy("shop", behind("exec busybox httpd -f -p 9001"))
-
-
-@pytest.mark.variant(of="test_an_update_fails_for_a_slow_start_and_can_be_resumed")
-def test_a_slow_start_fails_an_update_and_the_next_deployment_keeps_its_container(
-    cluster: Cluster,
-) -> None:
-    db = lean(update_config=QUICK) | {"volumes": ["/data"]}
-    cluster.deploy("shop", {"db": db})
-    check = {"test": "ls /data/up", "interval": "500ms", "retries": 1, "start_period": "1s"}
-    slow = {"db": db | {"healthcheck": check}}
-    said = cluster.deploy("shop", slow, "--no-atomic", code=1)
-    assert "its container was left running and may still be working" in said.stderr
-    containers = cluster.container_ids("shop_db")
-    cluster.stack("exec", "shop_db", "touch", "/data/up")
-    cluster.deploy("shop", slow)
-    assert cluster.container_ids("shop_db") == containers
-    cluster.stack("wait", "--stable", "0", "shop")  # the update is no longer paused

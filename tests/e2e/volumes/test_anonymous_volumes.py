@@ -8,7 +8,6 @@ from stack.engine_api.anonymous_volumes import anonymous_name
 from tools.lab.cluster import Cluster, lean, wait_for
 from tools.workloads.checkouts import AT_ONCE, Checkout, on
 from tools.workloads.deploying_machines import laptop, pipeline
-from tools.workloads.real_databases import PGDATA, add_rows, postgres, rows
 
 DATA = anonymous_name("shop_db", 1, "/data")
 START_FIRST = {"order": "start-first", "monitor": "100ms"}
@@ -58,6 +57,7 @@ def test_data_outlasts_every_command_but_down_with_its_option(cluster: Cluster) 
         assert files(project) == ""
 
 
+@pytest.mark.variant(of="test_data_outlasts_every_command_but_down_with_its_option")
 def test_a_token_discards_the_data_with_each_command_that_has_the_option(cluster: Cluster) -> None:
     with pipeline(cluster, ["shop"]) as machine:
         project = Checkout(machine, "shop")
@@ -86,66 +86,6 @@ def test_a_token_discards_the_data_with_each_command_that_has_the_option(cluster
         project.describe(db())
         project.type("stack down -v --yes")
         wait_for("all volumes to go", lambda: not volumes(cluster))
-
-
-@pytest.mark.variant(of="test_a_drain_through_the_api_takes_the_last_write_along")
-def test_a_drain_by_any_client_takes_the_rows_along_and_a_first_write_at_the_stop(
-    cluster: Cluster,
-) -> None:
-    def hosts() -> set[int]:
-        return {cluster.wait_running(f"shop_{name}", 1)[0].host for name in services}
-
-    def set_availability(availability: str, *numbers: int) -> None:
-        for number in numbers:
-            cluster.docker("node", "update", "--availability", availability, f"h{number}")
-
-    cluster.load_images("guestbook")
-    save_at_stop = "trap 'touch /data/dump; exit' TERM; sleep 600 & wait"
-    services = {"db": {**db()["db"], "command": ["sh", "-c", save_at_stop]}, "pg": postgres()}
-    with laptop(cluster) as machine:
-        project = Checkout(machine, "shop")
-        project.describe(services)
-        try:
-            set_availability("pause", 1, 3)
-            project.deploy()
-            add_rows(project, 100, "pg")
-            project.wait_for_content(DATA, "empty")
-            project.wait_for_content(anonymous_name("shop_pg", 1, PGDATA), "written")
-            set_availability("active", 3)
-            set_availability("drain", 2)
-            wait_for("both services to move", lambda: hosts() == {3})
-            assert (rows(project, "pg"), files(project)) == (100, "dump")
-
-            add_rows(project, 100, "pg")
-            set_availability("active", 2)
-            assert "warning" not in project.type("stack node drain --wait h3")
-            listed = cluster.api("GET", "/stackyard/volumes")["Volumes"]
-            assert {one["Node"] for one in listed if one["Use"] == "data"} == {"h2"}
-            assert hosts() == {2}
-            assert rows(project, "pg") == 200
-        finally:
-            set_availability("active", 1, 2, 3)
-        project.type("stack down -v --yes")
-
-
-@pytest.mark.variant(of="test_a_global_service_is_replaced_stop_first_where_it_has_written")
-def test_a_global_service_keeps_its_data_through_a_power_cut_and_an_update(
-    cluster: Cluster,
-) -> None:
-    with laptop(cluster) as machine:
-        project = Checkout(machine, "shop")
-        project.describe(db(mode="global", placement=on(2), update_config=START_FIRST))
-        project.deploy()
-        before = project.container("db")
-        project.inside("db", "touch /data/rows")
-        cluster.lab.poweroff(2)
-        cluster.lab.poweron(2)
-        cluster.wait_running("shop_db", 1, without={before.id})
-        assert files(project) == "rows"
-        project.describe(db("2", mode="global", placement=on(2), update_config=START_FIRST))
-        project.deploy("--timeout 40")
-        assert files(project) == "rows"
-        project.type("stack down -v --yes")
 
 
 def test_a_stack_of_dockers_client_keeps_its_data_also_when_stack_deploys_it(

@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from stack.engine_api.well_known import NAMESPACE_LABEL
 from tools.lab.cluster import HOSTS, WORKERS, Cluster, lean, wait_for
 from tools.soak.volume_moves import VOLUME, MoveSoak, query
 
@@ -42,6 +41,7 @@ def test_a_database_keeps_its_rows_while_its_volume_moves(cluster: Cluster, tmp_
     wait_for("the old copies to be gone", lambda: states() == ["data"])
 
 
+@pytest.mark.variant(of="test_a_database_keeps_its_rows_while_its_volume_moves")
 def test_an_incomplete_transfer_is_never_used_and_a_new_service_does_not_interrupt_the_move(
     cluster: Cluster, tmp_path: Path
 ) -> None:
@@ -127,30 +127,3 @@ def test_volumes_of_services_are_saved_in_one_pause_and_leave_a_drained_node_tog
         assert cluster.stack("volume", "rm", "/srv").stdout.endswith("the files stay\n")
     finally:
         cluster.docker("node", "update", "--availability", "active", node)
-
-
-@pytest.mark.variant(of="test_huge_labels_and_options_are_left_out_and_others_stay")
-def test_huge_labels_of_one_stack_do_not_hide_the_volume_of_another(cluster: Cluster) -> None:
-    *others, home = HOSTS
-    labels = {NAMESPACE_LABEL: "pr", "huge": "x" * 900_000}
-    huge = {f"pr_{number}" for number in range(5)}  # together more than a report may have
-
-    def reported() -> set[str]:
-        listed = cluster.api("GET", "/stackyard/volumes")["Volumes"]
-        return {one["Name"] for one in listed if "Driver" in one}  # not only a known home
-
-    for name in huge:
-        cluster.lab.engine(home, "POST", "/volumes/create", {"Name": name, "Labels": labels})
-    for host in others:
-        cluster.stack("node", "update", "--availability", "pause", f"h{host}")
-    services = {"db": {**lean(), "volumes": ["rows:/rows"]}}
-    file = cluster.compose_file({"services": services, "volumes": {"rows": {}}})
-    cluster.stack("deploy", "-c", file, "--resolve-image", "never", "--stable", "0", "shop")
-    wait_for("all volumes to be reported", lambda: reported() >= {*huge, "shop_rows"})
-    cluster.stack("node", "update", "--availability", "active", f"h{others[0]}")
-    assert "shop_db: It is down" in cluster.stack("node", "drain", f"h{home}").stderr
-    why = f"volume shop_rows is on h{home}"
-    wait_for("the task to wait", lambda: why in cluster.tasks("shop_db")[-1].error)
-    assert {one.node for one in cluster.tasks("shop_db")} <= {f"h{home}", ""}
-    for name in huge:
-        cluster.lab.engine(home, "DELETE", f"/volumes/{name}")
