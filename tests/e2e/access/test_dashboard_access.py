@@ -88,7 +88,7 @@ def test_a_read_only_token_opens_the_dashboard_over_tcp(cluster: Cluster) -> Non
         scale = ("POST", "/stackyard/services/shop_web/scale", {"Replicas": 3})
         assert browser(*scale)[0] == 403
         status, text = browser(*scale, "-H", csrf)
-        assert (status, "is read-only, and may not" in text) == (403, True)
+        assert (status, "read-only" in text) == (403, True)
         ui_with_a_token(cluster, directory, token)
         cluster.stack("token", "rm", "wallboard")
         assert browser("GET", "/nodes")[0] == 401

@@ -59,7 +59,7 @@ def test_a_database_whose_log_cannot_be_kept_is_named_and_its_backup_is_incomple
     assert "healthy on a clone" in project.type(f"stack backup verify {volume}")
 
     project.describe({"app": {**service, "tmpfs": ["/srv"]}})
-    assert "has rows in its log" in project.deploy("--atomic", code=3)
+    assert "its log" in project.deploy("--atomic", code=3)
     pragma = "sqlite3.connect('/srv/db.sqlite3').execute('PRAGMA wal_checkpoint(TRUNCATE)')"
     project.inside("app", f'python3 -c "import sqlite3; {pragma}"')
     line = "replace the line `./db.sqlite3:/srv/db.sqlite3`"

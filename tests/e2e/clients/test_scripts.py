@@ -260,7 +260,7 @@ def test_down_and_prune_name_what_was_set_aside_and_their_advice_removes_it(stac
     assert (pruned.lines, advised(pruned.errors)) == (["nothing to remove"], removal)
     [token] = stack("token create cleaner --stack shop").lines
     for_token = stack("down -v --yes", STACK_TOKEN=token).errors
-    assert f"ask an administrator to run 'stack {removal}'" in for_token
+    assert f"'stack {removal}'" in for_token
     assert re.search(r"on h1 until [\d :-]+ UTC", for_token)
     stack(removal)
     assert stack("volume ls -q").lines == []

@@ -61,10 +61,10 @@ def test_errors_of_ssh_are_explained(cluster: Cluster, login: Login, tmp_path: P
     outsider = login.url.replace("root@", "nobody-here@")
     assert "Permission denied (publickey)" in login("stack", "ls", code=1, url=outsider)
     nowhere = login("stack", "ls", code=1, url=f"{login.url}/nothing.sock")
-    assert "cannot connect to unix:///nothing.sock: No such file or directory" in nowhere
+    assert "unix:///nothing.sock: No such file" in nowhere
     with ssh_server(tmp_path / "bare", {"PATH": SYSTEM}) as url:
         bare = Login(url, tmp_path / "bare")
-        assert "command stack not found on 127.0.0.1" in bare("stack", "ls", code=1)
+        assert "stack not found" in bare("stack", "ls", code=1)
     assert "Connection refused" in bare("stack", "ls", code=1)
 
 

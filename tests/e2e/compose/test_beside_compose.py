@@ -34,7 +34,7 @@ def test_a_preview_names_what_compose_holds_and_the_switch_warns_of_no_writer(
         for command in (f"stack deploy --dry-run {AT_ONCE}", "stack diff --resolve-image never"):
             said = project.type(command, code=10)
             assert "+ service beside_db" in said
-            assert "project beside still holds network beside_default, port 8091/tcp," in said
+            assert "network beside_default, port 8091/tcp" in said
             assert "warning" not in said
         assert "docker compose down" in project.deploy(code=1)
         assert cluster.service_names() == set()

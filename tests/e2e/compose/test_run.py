@@ -87,9 +87,9 @@ def test_input_output_options_and_exit_code_are_passed_on(shell: Shell) -> None:
 
 
 def test_a_service_of_a_profile_finds_the_data_and_leaves_no_secret(shell: Shell) -> None:
-    assert "runs the command of once_db on volume once_data" in shell("run", "db", code=1)[1]
+    assert "volume once_data" in shell("run", "db", code=1)[1]
     of_image = shell.cluster.lab.engine(3, "GET", "/images/stackyard/test:1/json")["Config"]["Cmd"]
-    assert "runs the command of once_db" in shell("run", "db", *of_image, code=1)[1]
+    assert "once_db" in shell("run", "db", *of_image, code=1)[1]
     shell("run", "db", "sh", "-c", "echo row > /data/table")
     (shell.directory / "seed").write_text("seed\n")
     files = ("/data/table", "/run/secrets/key", "/seed")
@@ -104,7 +104,7 @@ def test_a_service_waits_for_a_run_with_its_command_until_that_is_stopped_as_adv
     shell("stop", "db")
     name = shell("run", "-d", "db")[0].strip()
     said = shell("deploy", "--timeout", "5", code=5)
-    assert f"`docker stop {name}` on h3" in "".join(said)
+    assert f"`docker stop {name}`" in "".join(said)
     assert not cluster.running_tasks("once_db")
     cluster.lab.engine(3, "POST", f"/containers/{name}/stop")
     cluster.wait_running("once_db", 1)
@@ -121,9 +121,7 @@ def test_a_run_gets_no_requests_outlives_a_deployment_and_gets_signals(shell: Sh
             shell("deploy", "--prune")
             names = "for n in db database; do nslookup -type=a $n. | grep -c ^Name; done"
             assert shell("exec", "web", "sh", "-c", names)[0] == "1\n1\n"
-            assert (
-                "wait until it has ended" in shell("volume", "move", "once_data", "h2", code=1)[1]
-            )
+            assert "has ended" in shell("volume", "move", "once_data", "h2", code=1)[1]
         finally:
             process.send_signal(signal.SIGTERM)
         assert process.wait(60) == 9

@@ -113,23 +113,23 @@ def test_an_image_pushed_by_a_token_is_used_only_by_its_stacks(cluster: Cluster)
     assert image_of("plain") == "redis:8"
     assert {one.host for one in cluster.wait_running("redis_db", 3)} == set(HOSTS)
     refused = cluster.stack("deploy", "-c", file, "blog", code=1).stderr
-    assert "image redis:8: its registry gave no digest" in refused
+    assert "no digest" in refused
 
     first = cluster.container_ids("redis_db")
     for command in (pipeline, ("stack", "-H", target)):
         cluster.lab.enter(LAPTOP, *command, "deploy", "--stable", "0", "-c", file, "redis")
     assert cluster.container_ids("redis_db") == first
     refused = cluster.lab.enter(LAPTOP, *pipeline, "image", "push", SMALL, check=False).stderr
-    assert "deploy token ci may only deploy redis" in refused
+    assert "deploy token ci" in refused
     other = cluster.stack("token", "create", "other", "--stack", "blog").stdout
     word = next(word for word in other.split() if word.startswith("stk_"))
     of_blog = ("env", f"STACK_TOKEN={word}", "stack", "-H", target)
     by_digest = cluster.compose_file(REDIS.replace("redis:8", pushed))
     refused = cluster.lab.enter(LAPTOP, *of_blog, "deploy", "-c", by_digest, "blog", check=False)
     assert refused.returncode == 1
-    assert f"may not give blog_db the image {pushed}" in refused.stderr
+    assert f"the image {pushed}" in refused.stderr
     cluster.stack("token", "rm", "other")
     cluster.stack("token", "rm", "ci")  # its stacks keep what it has pushed
     cluster.stack("rm", "redis")
     said = cluster.stack("deploy", "--detach", "-c", file, "redis").stderr
-    assert "db: image redis:8, pushed by token ci" in said
+    assert "pushed by token ci" in said

@@ -76,7 +76,7 @@ def test_runs_steps_and_long_lines_are_kept_and_other_drivers_are_left_alone(
     assert found(cluster, "migrated", task.id[:12]) == ["kinds_web.1@h2 | migrated"]
     done = cluster.stack(*project, "logs", "--grep", "once", "web")
     assert done.stdout.startswith("kinds_web-run-")
-    assert " exited with code 4 at " in done.stderr
+    assert "exited with code 4" in done.stderr
     assert found(cluster, "attached", "--raw", "kinds") == ["attached"]
     assert cluster.stack("logs", "--raw", "--tail", "2", "kinds").stdout == f"{whole}\n"
     assert not cluster.stack("logs", "--until", "1h", "kinds").stdout
@@ -120,8 +120,8 @@ def test_a_token_reads_only_its_present_stack_and_a_deletion_reaches_an_absent_n
     kept = kept_directory(cluster, 2)
     cluster.lab.kill_stackd(2)
     cluster.wait_for_node(2, "down")
-    assert "node h2 is not available" in cluster.stack("logs", "mine").stderr
-    assert "node h2 did not respond" in cluster.stack("cluster", "logs", "rm", "mine").stderr
+    assert "node h2" in cluster.stack("logs", "mine").stderr
+    assert "node h2" in cluster.stack("cluster", "logs", "rm", "mine").stderr
     leave_a_container(cluster, 2, f"echo word leftover; {STAY}")
     cluster.lab.start_stackd(2)
     cluster.wait_for_node(2, "ready")

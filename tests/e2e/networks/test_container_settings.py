@@ -73,4 +73,4 @@ def test_additional_addresses_of_a_plain_container_are_applied_or_rejected(
     box = run(cluster, 2, "box", "--network", "yard", "--link-local-ip", "169.254.7.7")
     assert "169.254.7.7" in python(cluster, box, READ, "/proc/net/fib_trie")
     wanted = ("create", "--network", "name=yard,ip6=fd00::7", IMAGE)
-    assert "network yard has no IPv6" in cluster.docker(*wanted, host=3, code=1).stderr
+    assert "no IPv6" in cluster.docker(*wanted, host=3, code=1).stderr

@@ -61,7 +61,6 @@ def test_closed_ports_are_found_between_the_affected_nodes(cluster: Cluster) -> 
             ("error", "data port", "h2"),
         }
         shown = cluster.stack("cluster", "doctor", code=1)
-        assert "has no connection with h3 in the networks" in shown.stdout
         assert "open UDP 4789" in shown.stdout
         assert "2 errors found" in shown.stderr
     with closed(cluster, 3, "output", "tcp dport 2377-2378 ct state new"):

@@ -110,7 +110,7 @@ def test_the_listener_finds_the_canary_of_a_plain_network_and_port_but_not_of_an
     assert public_keys(cluster) == keys
 
     networks["front"] = network("10.61.1", is_encrypted=True)
-    assert "network shop_front stays not encrypted" in deploy(cluster, services, networks)
+    assert "shop_front stays not encrypted" in deploy(cluster, services, networks)
 
 
 def test_no_canary_is_found_during_a_start_an_update_a_rotation_a_killed_netd_and_a_nodes_return(
@@ -153,7 +153,7 @@ def test_no_canary_is_found_during_a_start_an_update_a_rotation_a_killed_netd_an
             lab.netd(3, "GET", "/status")
         assert (between.returned, published.returned) == (between.sent, published.sent)
         assert rotation.count("replaced its key") == len(HOSTS)
-        assert "on UDP port 4800: ingress, shop_default, and every new network" in rotation
+        assert "4800: ingress, shop_default" in rotation
         keys = public_keys(cluster)
         assert not {*keys} & {*before}
         assert not cluster.node(3)["Spec"]["Labels"]

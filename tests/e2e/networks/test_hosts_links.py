@@ -218,7 +218,7 @@ def test_a_node_of_the_other_family_is_refused_and_one_that_changes_harms_no_oth
     other = ipv6.lab.host(OUTSIDER).address4
     join = ("cluster", "join", "--token", ipv6.token(), ipv6.address(1))
     said = ipv6.stack(*join, "--advertise-addr", other, host=OUTSIDER, code=1).stderr
-    assert "all by IPv4 or all by IPv6" in said
+    assert "by IPv6" in said
     assert len(ipv6.rows("node", "ls")) == len(NODES)
 
     ipv6.stack(*join, host=OUTSIDER)

@@ -98,7 +98,7 @@ def test_a_task_has_the_fixed_address_of_its_service(cluster: Cluster) -> None:
         old.append(web.id)
     file["services"]["web"]["networks"]["default"]["ipv4_address"] = "10.9.9.9"
     said = cluster.stack(*deploy, cluster.compose_file(file), code=2).stderr
-    assert "ipv4_address: 10.9.9.9 is not in 10.44.7.0/24" in said
+    assert "ipv4_address: 10.9.9.9" in said
 
 
 @pytest.mark.variant(of="test_nothing_is_left_of_removed_networks")

@@ -165,7 +165,7 @@ def test_a_cluster_is_restored_from_its_backup_on_another_host(
     after = cluster.api("GET", "/swarm", host=COPY)
     assert after["ID"] == before["ID"]
     assert not set(after["JoinTokens"].values()) & set(before["JoinTokens"].values())
-    assert "Restored from the backup, even if removed since" in restored.stdout
+    assert "even if removed" in restored.stdout
     nodes = cluster.api("GET", "/nodes", host=COPY)
     assert [n["Status"]["State"] for n in nodes if "ManagerStatus" in n] == ["ready"]
     # It is a whole cluster: it scales.

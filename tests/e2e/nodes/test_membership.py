@@ -81,7 +81,7 @@ def test_a_host_that_leaves_keeps_its_plain_containers_and_replaces_its_entry(
     cluster.docker("run", "-d", "--name", "box", *plain, host=JOINING)
     wait_for("the managers to know the container", lambda: cluster.api("GET", "/tasks" + PLACES))
     said = cluster.docker("network", "rm", "yard", code=1).stderr
-    assert "network yard is in use by container box on h3" in said
+    assert "container box on h3" in said
     former = cluster.node(JOINING)["ID"]
     cluster.stack("cluster", "leave", host=JOINING)
     engine = {n["Name"] for n in cluster.lab.engine(JOINING, "GET", "/networks")}

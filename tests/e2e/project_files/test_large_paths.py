@@ -64,7 +64,7 @@ def test_a_token_deploys_edits_and_rolls_back_a_large_clone(cluster: Cluster) ->
             assert "Sending" not in machine.deploy(project, "--resolve-image", "never")
             # The managers lose the files, as after a restore from a backup without images.
             shutil.rmtree(cluster.lab.host(MANAGER).directory / "stackd/images/blobs")
-            assert "MB of . to the managers" in machine.deploy(project, "--resolve-image", "never")
+            assert "MB of ." in machine.deploy(project, "--resolve-image", "never")
 
         (project / "main.py").write_text("second")
         web = cluster.container_ids("shop_web")

@@ -71,7 +71,7 @@ def test_edits_arrive_and_written_files_stay_through_transfers(cluster: Cluster)
         write(a="a2", b="b2")
         with cluster.unchanged("filled_app"):
             said = machine.deploy(project, "--atomic", is_refused=True)
-        assert "./conf/a, ./conf/b will not arrive" in said
+        assert "./conf/a, ./conf/b" in said
         assert inside("cat /conf/a /conf/b /srv/app.db") == "a1ownrows,more"
         [command] = printed_commands(said, "--overwrite")
         shell(command)

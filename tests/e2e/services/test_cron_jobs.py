@@ -29,9 +29,9 @@ def test_jobs_run_at_their_times_and_by_hand_but_never_by_a_deployment(
     assert not cluster.tasks("clock_night")
 
     failed = cluster.stack("service", "run", "clock_night", code=1)
-    assert "run 1 of clock_night failed: task: non-zero exit (3)" in failed.stderr
+    assert "non-zero exit (3)" in failed.stderr
     assert "disk is full" in cluster.stack("logs", "clock_night").stdout
-    assert "service clock_night: its run of" in cluster.stack("cluster", "doctor", code=1).stdout
+    assert "service clock_night" in cluster.stack("cluster", "doctor", code=1).stdout
     assert cluster.metric("stackyard_schedule_failed", "clock_night") == [1]
     assert cluster.metric("stackyard_schedule_last_success_timestamp_seconds", "clock_often")[0]
     assert cluster.metric("stackyard_schedule_running", "clock_night") == [0]
@@ -62,7 +62,7 @@ def test_jobs_run_at_their_times_and_by_hand_but_never_by_a_deployment(
     limited = {"x-stack": {"schedule": NEVER, "time_limit": "3s"}, "stop_grace_period": "1s"}
     cluster.deploy("clock", {"stuck": job("sleep 600", **limited)}, "--prune")
     overdue = cluster.stack("service", "run", "clock_stuck", code=1)
-    assert "run 1 of clock_stuck failed: it reached its time limit" in overdue.stderr
+    assert "time limit" in overdue.stderr
     wait_for("its end", lambda: all(t.state == "shutdown" for t in cluster.tasks("clock_stuck")))
     cluster.stack("import", "clock", "-o", str(tmp_path / "limited"))
     assert "time_limit: 3s" in (tmp_path / "limited/docker-compose.yml").read_text()

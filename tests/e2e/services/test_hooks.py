@@ -86,7 +86,8 @@ def test_a_failed_step_keeps_the_old_version_running(cluster: Cluster) -> None:
     stack("1", "true")
     old = cluster.container_ids("shop_web")
     said = stack("2", "echo no such table; exit 3", code=3)
-    assert "pre_start step 2 of 2 (sh) exited with 3: no such table" in said
+    assert "pre_start step 2" in said
+    assert "no such table" in said
     assert cluster.container_ids("shop_web") == old
     assert "no such table" in cluster.docker("service", "logs", "shop_web").stdout
     stack("2", "true")

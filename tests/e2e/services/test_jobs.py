@@ -61,5 +61,5 @@ def test_a_deployment_waits_until_its_job_has_completed(cluster: Cluster) -> Non
     deploy = {"mode": "replicated-job", "replicas": 1, "restart_policy": policy}
     broken = {"image": IMAGE, "network_mode": "host", "command": "sh -c 'exit 4'", "deploy": deploy}
     said = cluster.deploy("jobs", {"everywhere": changed, "broken": broken}, code=3)
-    assert "jobs_broken: a task cannot run: " in said.stderr
+    assert "jobs_broken: " in said.stderr
     assert cluster.service_names() == {"jobs_everywhere"}

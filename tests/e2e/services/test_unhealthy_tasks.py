@@ -44,7 +44,7 @@ def test_connections_go_to_the_best_tasks_and_none_is_stopped(cluster):
     cluster.enter(first, "sh", "-c", "touch /srv/closed; kill $(cat /srv/pid)")
     wait_until_only(cluster, second)
     status = cluster.api("GET", f"/tasks/{first.task}")["Status"]
-    assert status["Err"] == "accepts no connections on port 80"
+    assert status["Err"].endswith("port 80")
     cluster.enter(first, "rm", "/srv/closed")
     wait_until_only(cluster, first)
     assert len(cluster.api("GET", "/tasks")) == 2

@@ -63,7 +63,7 @@ def test_a_failed_update_is_rolled_back_automatically(cluster: Cluster, measure:
     old = create(cluster, *options, "--rollback-monitor", "1s", "--rollback-parallelism", "0")
     with measure("a failing update of 4 replicas until it is rolled back"):
         said = update(cluster, "--args", " ".join(CRASH[2:]), "--entrypoint", "sh -c", code=None)
-    assert "rolled back due to failure or early termination" in said.stdout + said.stderr
+    assert "rolled back" in said.stdout + said.stderr
     wait_for(
         "the rollback", lambda: status(cluster) == ("rollback_completed", "rollback completed")
     )

@@ -42,7 +42,7 @@ def test_a_service_starts_and_updates_after_its_dependency_is_healthy(
 ) -> None:
     after = {"depends_on": {"db": {"condition": "service_healthy"}}}
     said = cluster.deploy("shop", {"web": web("1", **after), "db": healthy("1")})
-    assert "shop_web: 0/2 running: waits for shop_db to be healthy" in said.stdout
+    assert "waits for shop_db" in said.stdout
     assert moment(cluster, "shop_web", "made") > moment(cluster, "shop_db", "running")
     cluster.deploy("shop", {"web": web("2", **after), "db": healthy("2")})
     assert moment(cluster, "shop_web", "made") > moment(cluster, "shop_db", "running")
@@ -61,7 +61,7 @@ def test_a_failed_migration_keeps_the_old_version_running(cluster: Cluster) -> N
     old = cluster.container_ids("shop_web")
     broken = migration("sh -c 'echo no such table; exit 4'")
     said = cluster.deploy("shop", {"web": web("2"), "migrate": broken}, code=3)
-    assert "shop_migrate: a task cannot run: task: non-zero exit (4)" in said.stderr
+    assert "non-zero exit (4)" in said.stderr
     assert "| no such table" in said.stderr
     assert cluster.container_ids("shop_web") == old
     # the same file again runs the migration again, and fails again

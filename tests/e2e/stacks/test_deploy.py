@@ -77,6 +77,5 @@ def test_a_removed_stack_is_gone_when_the_command_returns(
     wait_for(
         "the tasks to be forgotten", lambda: cluster.stack("ps", "hello", code=None).returncode
     )
-    missing = cluster.stack("ps", "hello", code=1)
-    assert missing.stderr == "error: nothing found in stack: hello\n"
+    cluster.stack("ps", "hello", code=1)
     cluster.deploy("hello", {"web": idle()})

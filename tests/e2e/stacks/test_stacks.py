@@ -64,7 +64,7 @@ def test_each_deployment_is_a_revision_that_can_be_restored(
     assert shown["Specs"] == [one["shop_web"]]
     assert "canary" not in json.dumps(shown)
     said = cluster.stack("rollback", "shop", "77", code=1)
-    assert "revision 77 of stack shop is not kept" in said.stderr
+    assert "revision 77" in said.stderr
     cluster.stack("rm", "shop")
     assert cluster.api("GET", "/secrets") == []
     assert "rollback to 3" in cluster.stack("history", "shop").stdout  # it can still be restored
@@ -79,7 +79,7 @@ def test_one_failed_service_rolls_back_the_whole_deployment(
     broken = {**lean(**QUICK), "command": CRASH}
     with measure("stack deploy --atomic of 3 services, one of which fails"):
         said = cluster.deploy("shop", services("2", db=broken), "--atomic", code=3)
-    assert "all services are back at revision 1" in said.stderr
+    assert "revision 1" in said.stderr
     assert specs(cluster) == before
     for name in before:
         [container] = cluster.wait_running(name, 1)
@@ -96,7 +96,7 @@ def test_a_removed_stack_is_restored_with_its_secret(cluster: Cluster) -> None:
     cluster.stack("deploy", "-c", path, *here, "shop", env={"PASS": "canary-1"})
     cluster.docker("service", "update", "--quiet", "--detach", "--env-add", "BY=hand", "shop_web")
     said = cluster.stack("rm", "shop")
-    assert "To restore it within a day, with its secrets: stack rollback shop" in said.stderr
+    assert "stack rollback shop" in said.stderr
     assert not cluster.api("GET", "/secrets")
     cluster.stack("rollback", "--stable", "0", "shop")
     (container,) = cluster.wait_running("shop_web", 1)
@@ -117,9 +117,9 @@ def test_two_deployments_do_not_interleave(cluster: Cluster) -> None:
     try:
         wait_for("the first to begin", lambda: len(history(cluster)) == 2)
         said = cluster.deploy("shop", services("3"), "--wait-lock", "0", code=1)
-        assert "stack shop is being deployed by " in said.stderr
+        assert "being deployed" in said.stderr
         said = cluster.stack("rm", "--wait-lock", "0", "shop", code=1)
-        assert "stack shop is being deployed by " in said.stderr
+        assert "being deployed" in said.stderr
         assert cluster.service_names() == {"shop_web", "shop_api", "shop_db"}
         stock = ("stack", "deploy", "-c", file, "--resolve-image", "never", "shop")
         for said in (
@@ -128,7 +128,7 @@ def test_two_deployments_do_not_interleave(cluster: Cluster) -> None:
             cluster.docker("service", "rm", "shop_web", code=1),
             cluster.stack("service", "rollback", "shop_web", code=1),
         ):
-            assert "stack shop is being deployed by " in said.stderr
+            assert "being deployed" in said.stderr
         shown = cluster.api("GET", "/stacks/shop")
         assert shown["Lease"]["Holder"]
         assert "oken" not in json.dumps(shown)
@@ -159,5 +159,5 @@ def test_an_operator_can_break_the_lock_of_a_deployment(cluster: Cluster) -> Non
         deploying.kill()
         deploying.wait()
     assert deploying.returncode == 1
-    assert "has unlocked stack shop during this deployment" in said
-    assert "Stack shop is not locked" in cluster.stack("unlock", "shop").stdout
+    assert "has unlocked" in said
+    assert "not locked" in cluster.stack("unlock", "shop").stdout

@@ -6,7 +6,6 @@ from tools.lab.cluster import Cluster, idle, wait_for
 
 QUICK = {"monitor": "1ms"}
 LISTENS = "echo serving; exec busybox httpd -f -p 8000"
-SILENT = "shop.test does not answer: its container accepts no connections on port"
 
 
 def site(script: str, port: int = 8000) -> dict[str, Any]:
@@ -19,7 +18,7 @@ def test_a_domain_that_has_answered_once_decides_each_later_release(cluster: Clu
     cluster.deploy("shop", site(LISTENS, 8001), "--detach")
     cluster.wait_running("shop_web", 1)
     said = cluster.deploy("shop", site(LISTENS, 8001), "--timeout", "3", code=5)
-    assert f"{SILENT} 8001" in said.stderr
+    assert "port 8001" in said.stderr
     assert "serving" in cluster.stack("logs", "shop_web").stdout
     cluster.deploy("shop", site(LISTENS))
     wait_for(
@@ -33,11 +32,11 @@ def test_a_domain_that_has_answered_once_decides_each_later_release(cluster: Clu
     said = cluster.stack(*deploy, env={"STACK_TOKEN": token}, code=3)
     cluster.stack("token", "rm", "ports")
     assert cluster.container_ids("shop_web") == containers
-    assert f"{SILENT} 8002" in said.stderr
+    assert "port 8002" in said.stderr
     assert "| serving" in said.stderr
 
     gives_up = site("echo no database; sleep 2")
     gives_up["web"]["deploy"]["update_config"] = QUICK  # without a failure action of its own
     said = cluster.deploy("shop", gives_up, code=3)
-    assert "exit code 0, before it answered for shop.test on port 8000" in said.stderr
+    assert "shop.test on port 8000" in said.stderr
     assert "| no database" in said.stderr

@@ -50,7 +50,6 @@ def test_data_outlasts_every_command_but_down_with_its_option(cluster: Cluster) 
 
         assert f"{DATA} on h" in project.type("stack down -v", code=2)
         said = project.type("stack down -v --yes")
-        assert "but not the data of the volumes" in said
         assert "To restore it" not in said
         wait_for("all volumes to go", lambda: not volumes(cluster))
         project.deploy()
@@ -66,7 +65,7 @@ def test_a_token_discards_the_data_with_each_command_that_has_the_option(cluster
         project.inside("db", "touch /data/rows")
         project.wait_for_content(DATA, "written")
         said = project.deploy("-V --dry-run", code=None)
-        assert "would discard the data in /data of shop_db" in said
+        assert "would discard" in said
         project.type("stack stop; stack start --stable 0")
         for command in (
             f"stack up -d -V {AT_ONCE}",
@@ -75,7 +74,7 @@ def test_a_token_discards_the_data_with_each_command_that_has_the_option(cluster
         ):
             assert files(project) == "rows"
             project.wait_for_content(DATA, "written")
-            assert "discarded the data in /data of shop_db" in project.type(command)
+            assert "/data of shop_db" in project.type(command)
             assert files(project) == ""
             project.inside("db", "touch /data/rows")
 

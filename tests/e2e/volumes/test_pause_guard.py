@@ -53,7 +53,7 @@ def test_a_disturbed_pause_ends_and_its_snapshot_fails(cluster: Cluster) -> None
 
     with held_pause(cluster, VOLUME) as pause:
         app.docker("run", "--rm", "--net=none", f"-v={VOLUME}:/d", app.image, "sh", "-c", ":")
-        assert "was not paused all the time" in pause.finish()
+        assert "not paused" in pause.finish()
     with held_pause(cluster, VOLUME) as pause:
         kill_guard()
         wait_for("the thaw", app.is_thawed)

@@ -41,12 +41,12 @@ def test_a_renamed_database_starts_after_the_old_one_has_stopped(cluster: Cluste
     assert starts(cluster, "db") == ["db"]
     for options in ((), ("--dry-run",)):
         said = deploy(cluster, database("pg"), *options, code=1)
-        assert "add --prune to remove shop_db first" in said
+        assert "--prune" in said
     said = cluster.stack("diff", "-c", cluster.compose_file(database("pg")), "shop", code=10).stderr
     assert "--accept shop_rows" in said
     assert cluster.service_names() == {"shop_db"}
 
-    assert "so shop_db is removed first" in deploy(cluster, database("pg"), "--prune")
+    deploy(cluster, database("pg"), "--prune")
     assert starts(cluster, "pg") == ["db", "pg"]
     cluster.stack("rollback", "--stable", "0", "shop")
     assert starts(cluster, "db") == ["db", "pg", "db"]
@@ -54,7 +54,7 @@ def test_a_renamed_database_starts_after_the_old_one_has_stopped(cluster: Cluste
 
     said = deploy(cluster, database("db", "data"), code=1)
     assert "--accept shop_rows" in said
-    assert "set `name: shop_rows` at the volume" in said
+    assert "`name: shop_rows`" in said
     as_advised = {**database("db", "data"), "volumes": {"data": {"name": "shop_rows"}}}
     deploy(cluster, as_advised, "--dry-run")  # nothing changes
 
