@@ -9,7 +9,7 @@ from cluster.allocator.allocate import Allocator
 from cluster.dispatcher.network_endpoints import service_endpoint
 from cluster.dispatcher.network_views import NetworkViews
 from cluster.model.meta import Meta
-from cluster.model.services.service import ReplicatedMode, ServiceMode, UpdateConfig
+from cluster.model.services.service import ReplicatedMode, ServiceMode, TaskExtensions, UpdateConfig
 from cluster.model.stack import Stack, StackRevision
 from stack.engine_api.extensions import PreStartStep
 from stack.engine_api.well_known import NAMESPACE_LABEL
@@ -114,6 +114,26 @@ def test_a_replica_that_starts_first_gets_a_new_address():
     shop.change_image("web", "web:2")
     assert shop.addresses()[1] != first
     assert (shop.names.address, shop.names.named_addresses) == ("", (first,))
+
+
+def test_a_service_with_a_fixed_address_never_has_another_behind_its_name():
+    shop = Shop(replicas=0)
+    template = shop.service("web").spec.task_template
+    fixed = replace(template, extensions=TaskExtensions(addresses={"net": "10.0.1.77"}))
+    shop.change_service("web", task_template=fixed)
+    shop.addresses()
+    named = set()
+    commit = shop._commit
+
+    def commit_and_look(tx):
+        is_changed = commit(tx)
+        named.update(kept.address for kept in shop.service("web").endpoint.lasting_addresses)
+        return is_changed
+
+    shop._commit = commit_and_look
+    shop.scale(1)
+    assert shop.addresses() == {1: "10.0.1.77"}
+    assert {address.partition("/")[0] for address in named} <= {"10.0.1.77"}
 
 
 def test_services_of_dockers_clients_get_new_addresses_as_in_swarm():
