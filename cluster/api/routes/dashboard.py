@@ -61,7 +61,9 @@ async def token_to_sign_in(request: ApiRequest) -> str:
         raise InvalidArgument('send POST with {"Token": "stk_…"} to sign in, DELETE to sign out')
     if not has_tls(request.http):
         raise InvalidArgument("signing in needs TLS: use `stack dashboard` instead")
-    return (await request.decoded(decode_body, _SignIn)).token.strip() or "-"
+    pasted = (await request.decoded(decode_body, _SignIn)).token.strip()
+    # After its dot, a remote or personal token tells clients where the managers are.
+    return pasted.partition(".")[0] or "-"
 
 
 def session_response(caller: Caller, token: str) -> web.Response:

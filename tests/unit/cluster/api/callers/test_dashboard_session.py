@@ -53,6 +53,12 @@ async def test_a_token_opens_the_dashboard_until_it_is_removed(browser: Browser)
     assert (status, "was rotated or removed" in said["message"]) == (401, True)
 
 
+async def test_a_remote_token_signs_in_as_it_was_printed(browser: Browser) -> None:
+    printed = f"{await browser.token('tv')}.{'0' * 64}@203.0.113.1+203.0.113.2"
+    assert (await browser.sign_in(printed))["Name"] == "token tv"
+    assert (await browser("GET", "/services"))[0] == 200
+
+
 async def test_signing_out_needs_no_valid_token(browser: Browser) -> None:
     await browser.sign_in(await browser.token("tv"))
     await browser.remove("tv")
