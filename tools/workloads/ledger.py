@@ -26,7 +26,7 @@ volumes: {{rows: {{}}, files: {{}}}}
 
 
 class Ledger(ComposeProject):
-    """The project, under Compose or as a stack."""
+    """The project, under Compose or after its migration."""
 
     def __init__(self, servers: Servers) -> None:
         """Have Compose start it."""
@@ -35,23 +35,11 @@ class Ledger(ComposeProject):
         self.write({"compose.yaml": _FILE})
         self.run("docker compose up -d")
 
-    def deploy(self) -> None:
-        """Deploy the unchanged file from the laptop."""
-        file = self.servers.hosts.home / "ledger.yaml"
-        file.write_text(_FILE)
-        options = ("--stable", "0", "--resolve-image", "never")  # the lab has no registry
-        self.servers.stack("deploy", *options, "-c", str(file), self.name)
-
     def add_rows(self, count: int) -> int:
         """Add rows to the database, wherever it runs, and return how many it has."""
         wait_for("PostgreSQL to serve", lambda: self._sql("select 1"))
         insert = f"insert into items select from generate_series(1, {count});"
         return int(self._sql(f"{TABLE} {insert} select count(*) from items"))
-
-    def has_reserved_name(self) -> bool:
-        """Whether the old server only reserves the name of the project's network."""
-        networks = self.servers.engine("GET", "/networks")
-        return any(one["Name"] == "ledger_default" and one["ConfigOnly"] for one in networks)
 
     def _sql(self, statements: str) -> str:
         tasks = ((host, one["Id"]) for service, host, one in self.tasks() if service == "db")

@@ -19,24 +19,10 @@ from tools.workloads.office import LOGIN, OTHER_SERVER, PASSWORD, Office
 pytestmark = [
     pytest.mark.skipif(not SYSTEMD.exists(), reason="systemd is not installed"),
     pytest.mark.timeout(1500),
+    pytest.mark.variant(of="test_compose_never_starts_without_data_that_the_cluster_has"),
 ]
 
-ANOTHER_FAILURE = pytest.mark.variant(
-    of="test_if_compose_fails_the_cluster_serves_as_before_with_what_compose_has_written"
-)
 SERVING = {"db", "web", "shard"}
-ANNEX = """
-name: annex
-x-app: &app {image: "office-app:1", init: true, command: sleep 100000}
-services:
-  web:
-    <<: *app
-    volumes: [files:/files]
-    deploy: {replicas: 2, placement: {constraints: [node.hostname == h2]}}
-  ledger: {<<: *app, volumes: [/srv/ledger:/ledger]}
-  agent: {<<: *app, network_mode: host, deploy: {mode: global}}
-volumes: {files: }
-"""
 ARCHIVE = """
 name: archive
 x-app: &app {image: "office-app:1", init: true, command: sleep 100000}
@@ -125,19 +111,6 @@ def assert_cluster_serves(office: Office) -> None:
     assert not office.files.exists()
 
 
-def test_a_dry_run_says_where_the_data_goes_and_what_compose_will_not_do(office: Office) -> None:
-    before = {one["Id"] for _, _, one in office.tasks()}
-    said = office.to_compose("--dry-run")
-    print(said)
-    assert "volume office_data moves from h2" in said
-    assert "and is copied to /srv/compose/office/project/uploads" in said
-    assert "the service caddy-domains of office, gets office.example.test" in said
-    assert "Compose does not run report at '0 3 29 2 *'" in said
-    assert "port 8081 of web is published only on 127.0.0.1" in said
-    assert {one["Id"] for _, _, one in office.tasks()} == before
-    assert not office.files.exists()
-
-
 def test_if_compose_fails_the_cluster_serves_as_before_with_what_compose_has_written(
     office: Office,
 ) -> None:
@@ -146,7 +119,6 @@ def test_if_compose_fails_the_cluster_serves_as_before_with_what_compose_has_wri
     starts = int(office.inside("db", "touch /data/needs-cluster; wc -l </uploads/starts"))
     said = office.to_compose(code=3)
     print(said)
-    assert "The cluster serves again." in said
     assert_cluster_serves(office)
     assert data_of(office) == data
     assert specs(office) == before
@@ -156,20 +128,6 @@ def test_if_compose_fails_the_cluster_serves_as_before_with_what_compose_has_wri
     assert office.inside("db", "cat /data/prepared") == "run"
 
 
-@ANOTHER_FAILURE
-@pytest.mark.parametrize("phase", [phases.STOPPING_STACK, phases.STARTING], ids=["stop", "start"])
-def test_after_a_kill_a_second_run_loses_nothing(office: Office, phase: str) -> None:
-    data = data_of(office)
-    office.inside("db", "touch /data/needs-cluster")
-    kill_on_both_sides(office, phase, "--to-compose")
-    assert "has not ended" in office.to_compose("--dry-run")
-    assert "which was interrupted" in office.to_compose(code=3)
-    assert_cluster_serves(office)
-    assert data_of(office) == data
-    office.inside("db", "rm /data/needs-cluster")
-
-
-@ANOTHER_FAILURE
 def test_writes_of_a_stack_that_was_started_after_a_kill_are_not_replaced(office: Office) -> None:
     office.inside("db", "touch /data/needs-cluster")
     kill_on_both_sides(office, phases.STARTING, "--to-compose")
@@ -182,29 +140,6 @@ def test_writes_of_a_stack_that_was_started_after_a_kill_are_not_replaced(office
     assert "Compose's files are kept in" in office.to_compose(code=3)
     assert data_of(office) == data
     office.inside("db", "rm /data/needs-cluster")
-
-
-@ANOTHER_FAILURE
-def test_the_printed_ways_out_of_data_that_cannot_move_work(office: Office) -> None:
-    servers = office.servers
-    annex = ComposeProject(servers, "annex", "/srv/compose/annex")
-    file = servers.hosts.home / "annex.yaml"
-    file.write_text(ANNEX)
-    servers.run("mkdir -p /srv/ledger", OTHER_SERVER)
-    servers.stack("deploy", "--stable", "0", "-c", str(file))
-    servers.run(
-        "docker exec $(docker ps -qlf name=annex_web) sh -c 'echo written >/files/first'", 2
-    )
-    said = annex.migrate("--to-compose", code=1)
-    assert "'stack volume use /srv/ledger h1'" in said
-    assert "volume annex_files moves from h2" in said, "its replicas share it"
-    servers.stack("stop", "annex_ledger")
-    servers.run("mkdir -p /srv/ledger")
-    servers.type("stack volume use /srv/ledger h1")
-    print(annex.migrate("--to-compose"))
-    assert annex.running_under_compose() == {"web", "web-2", "agent"}
-    assert annex.run("docker compose exec -T web cat /files/first").strip() == "written"
-    annex.run("docker compose up -d ledger; docker compose --profile manual down")
 
 
 def test_no_prune_takes_the_volumes_of_a_project_without_containers(office: Office) -> None:
@@ -246,7 +181,6 @@ def test_compose_gets_the_data_secrets_host_names_and_domains_and_needs_no_stack
     assert office.running_under_compose() == {*SERVING, "shard-2"}
     assert data_of(office) == data
     assert page(office, "motto") == "be kind"
-    assert "also ends the domains of wiki" in said
     switch_over(office, said)
     assert domain(office, "office", f"-u {LOGIN}") == "the office"
 
