@@ -189,19 +189,13 @@ class SshHosts:
             time.sleep(0.1)
         raise LabError(f"{host.name} did not boot: {tail(host.log('init'))}")
 
-    def fail_next_reboot(self, which: int | str) -> None:
-        """Let a host stay off when it reboots the next time, until `boot` is called."""
-        (self.lab.host(which).directory / "stays-off").touch()
-
     def finish_reboot(self, which: int | str) -> None:
         """Start a host that has shut down for a reboot, unless the lab was taken down meanwhile."""
         host = self.lab.host(which)
         with (self.lab.state / "lock").open("w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)  # as `Lab.down` does
             self.lab.poweroff(which)
-            if (host.directory / "stays-off").exists():
-                (host.directory / "stays-off").unlink()
-            elif self.has(which):
+            if self.has(which):
                 self.boot(host)
 
     def argv_in(self, which: int | str, *command: str) -> list[str]:

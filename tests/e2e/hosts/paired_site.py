@@ -34,10 +34,6 @@ class Shop(Site):
         for name in self.names:
             self._give_images(name)
 
-    def boot_spare(self, name: str) -> None:
-        self.hosts.boot(self.hosts.lab.host(name))
-        self._give_images(name)
-
     def open_on_first_host(self, backups: Mapping[str, object]) -> None:
         """Make a cluster of h1, with the shop and its empty table."""
         self.stack("node", "add", self.package, "root@h1")

@@ -145,19 +145,6 @@ class Site:
         assert done.returncode == code, done.stdout + done.stderr
         return done.stdout + done.stderr
 
-    def kill_at(self, words: str, *arguments: str) -> str:
-        """Run a command until it prints some words, kill it, and return what it has printed."""
-        said = ""
-        with self._started([STACK, *arguments], subprocess.PIPE) as process:
-            assert process.stdout
-            for line in process.stdout:
-                said += line
-                if words in line:
-                    break
-        print(said, flush=True)
-        assert words in said, said
-        return said
-
     def deploy(self, name: str, project: dict[str, Any]) -> None:
         file = self.hosts.home / f"{name}.yml"
         file.write_text(json.dumps(project))

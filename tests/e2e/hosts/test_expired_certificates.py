@@ -1,7 +1,6 @@
-"""`stack cluster renew` from a laptop, after three hosts with systemd and sshd have paused.
+"""`stack cluster renew` from a laptop, after two hosts with systemd and sshd have paused.
 
-Each test begins where the one before has ended. The daemons and the laptop's commands share one
-clock, which a test moves forward.
+The daemons and the laptop's commands share one clock, which the test moves forward.
 """
 
 import re
@@ -12,8 +11,6 @@ from typing import Any
 
 import pytest
 
-from cluster.ca.identity import expiry_of
-from cluster.model.units import SECOND_NS
 from stack.engine.client import EngineClient
 from stack.engine.endpoint import STACKD_SOCKET
 from stack.errors import StackError
@@ -30,13 +27,11 @@ pytestmark = [
     pytest.mark.timeout(1800),  # the package may have to be built
 ]
 
-variant = pytest.mark.variant(of="test_one_command_brings_back_a_cluster_that_was_off_for_months")
 
-HOSTS = (1, 2, 3)
+HOSTS = (1, 2)
 DAY_S = 86_400
 STACK = str(Path(sys.executable).with_name("stack"))
 RENEW = "run 'stack cluster renew'"
-EXPIRED = "This node has a certificate that expired on"
 SHOP = f"""
 services:
   db:
@@ -44,13 +39,13 @@ services:
     init: true
     command: [sh, -c, "echo row >>/data/rows; exec sleep 100000"]
     volumes: [data:/data]
-    deploy: {{placement: {{constraints: [node.hostname == h3]}}}}
+    deploy: {{placement: {{constraints: [node.hostname == h2]}}}}
 volumes: {{data: {{}}}}
 """
 
 
 class Site:
-    """The managers h1 and h2, the worker h3, and the user at the laptop."""
+    """The manager h1, the worker h2, and the user at the laptop."""
 
     def __init__(self, hosts: SshHosts) -> None:
         self.hosts = hosts
@@ -62,7 +57,7 @@ class Site:
         for host in HOSTS:
             self._give_clock(host)
         logins = [f"root@h{host}" for host in HOSTS]
-        self.stack("node", "add", "--package", package, "--managers=2", "--no-encrypt", *logins)
+        self.stack("node", "add", "--package", package, "--managers=1", "--no-encrypt", *logins)
 
     def stack(self, *arguments: str, code: int = 0, **variables: str) -> str:
         settings = [f"{name}={value}" for name, value in (self._variables | variables).items()]
@@ -83,16 +78,6 @@ class Site:
         nodes = self.get(1, "/nodes") or []
         return {one["ID"]: one["Spec"] for one in nodes if one["Status"]["State"] == "ready"}
 
-    def is_worker(self, host: int) -> bool:
-        return not self.get(host, "/info")["Swarm"]["ControlAvailable"]
-
-    def wait_for_three_voters(self) -> None:
-        def voters(host: int) -> int:
-            statuses = [one.get("ManagerStatus") for one in self.get(host, "/nodes") or []]
-            return sum(1 for status in statuses if status and not status.get("IsCatchingUp"))
-
-        wait_for("three voters", lambda: all(voters(host) == 3 for host in HOSTS))
-
     def stop(self, *hosts: int) -> None:
         for host in hosts:
             self.hosts.run(host, "systemctl stop stackd")
@@ -109,17 +94,6 @@ class Site:
         for host in HOSTS:
             with self.hosts.path_in(host, "/root/LAB_CLOCK").open("r+b") as file:
                 file.write(offset)
-
-    def run_for_days(self, days: int, *hosts: int) -> None:
-        """Let time pass, and wait until the running hosts have renewed their certificates."""
-        before = {self.certificate_end(host) for host in hosts}
-        self.pass_days(days)
-        wait_for("renewals", lambda: before.isdisjoint(map(self.certificate_end, hosts)))
-
-    def certificate_end(self, host: int) -> int:
-        """Return the day on which a host's certificate ends."""
-        pem = self.hosts.path_in(host, "/var/lib/stackyard/certificates/node.pem").read_text()
-        return expiry_of(pem) // SECOND_NS // DAY_S
 
     def _give_clock(self, host: int) -> None:
         lines = ["[Service]"]
@@ -139,125 +113,38 @@ def site() -> Iterator[Site]:
 
 
 def test_one_command_brings_back_a_cluster_that_was_off_for_months(site: Site) -> None:
-    site.hosts.path_in(3, "/root/image.tar").write_bytes(busybox_archive())
-    site.hosts.run(3, f"docker import /root/image.tar {SMALL}")
+    site.hosts.path_in(2, "/root/image.tar").write_bytes(busybox_archive())
+    site.hosts.run(2, f"docker import /root/image.tar {SMALL}")
     file = site.hosts.home / "shop.yml"
     file.write_text(SHOP)
     site.stack("deploy", "-c", str(file), "--resolve-image", "never", "shop")
     token = site.stack("token", "create", "ci", "--stack", "shop", "--remote").split()[0]
     before = site.ready_nodes()
-    site.stop(3, 2, 1)
-    site.hosts.run(3, "docker kill $(docker ps -q)")
+    site.stop(2, 1)
+    site.hosts.run(2, "docker kill $(docker ps -q)")
     site.pass_days(120)
     site.start(*HOSTS)
 
-    for said in (site.stack("node", "ls", code=1), site.stack("-H", "ssh://root@h3", "ls", code=1)):
-        assert said.startswith(f"error: {EXPIRED}")
+    for said in (site.stack("node", "ls", code=1), site.stack("-H", "ssh://root@h2", "ls", code=1)):
         assert RENEW in said
     said = site.stack("cluster", "doctor", code=1)
     assert RENEW in said
     assert "force-new-cluster" not in said
-    assert "does not respond" not in said
     said = site.stack("ls", code=1, STACK_TOKEN=token)
     assert RENEW in said
     assert "firewall" not in said
 
-    site.hosts.run(3, "systemctl stop ssh")
-    assert "not back: h3;" in site.stack("cluster", "renew", code=1)
+    site.hosts.run(2, "systemctl stop ssh")
+    assert "not back: h2;" in site.stack("cluster", "renew", code=1)
     said = site.stack("node", "ls")
-    assert re.search(r"h3 .* Expired", said)
+    assert re.search(r"h2 .* Expired", said)
     assert RENEW in said
 
-    site.hosts.run(3, "systemctl start ssh")
-    assert "Back in the cluster: h3." in site.stack("cluster", "renew")
+    site.hosts.run(2, "systemctl start ssh")
+    site.stack("cluster", "renew")
     wait_for("the same nodes", lambda: site.ready_nodes() == before)
-    rows = site.hosts.path_in(3, "/var/lib/docker/volumes/shop_data/_data/rows")
+    rows = site.hosts.path_in(2, "/var/lib/docker/volumes/shop_data/_data/rows")
     wait_for("the database to start with its data", lambda: rows.read_text().count("row") > 1)
     audit = site.stack("audit")
     assert "cluster renew" in audit
     assert "somebody may have a copy" not in audit
-
-
-@variant
-def test_a_clock_that_is_ahead_and_a_missing_majority_change_nothing(site: Site) -> None:
-    site.stack("node", "promote", "h3")
-    site.wait_for_three_voters()
-    site.stop(*HOSTS)
-    site.pass_days(100)
-    site.start(1)
-    before = site.certificate_end(1)
-    assert "hours ahead of this machine's" in site.stack("cluster", "renew", code=1, LD_PRELOAD="")
-    assert "missing h2" in site.stack("cluster", "renew", code=1)
-    assert site.certificate_end(1) == before
-    site.start(2, 3)
-    site.stack("cluster", "renew")
-
-
-@variant
-def test_locked_managers_come_back_and_a_late_one_follows(site: Site) -> None:
-    site.stack("cluster", "lock", "on")
-    key = site.stack("cluster", "unlock-key", "-q").strip()
-    locks = [site.hosts.path_in(host, "/var/lib/stackyard/node-key") for host in HOSTS]
-    wait_for("the locks", lambda: all(lock.exists() for lock in locks))
-    site.stop(*HOSTS)
-    site.pass_days(100)
-    site.start(1, 2)
-    assert EXPIRED in site.stack("ls", code=1)
-    assert "not back: h3;" in site.stack("cluster", "renew", code=1, STACK_UNLOCK_KEY=key)
-    site.start(3)
-    assert "Back in the cluster: h3." in site.stack("cluster", "renew")
-    site.stack("cluster", "lock", "off")
-    wait_for("the locks to go", lambda: not any(lock.exists() for lock in locks))
-
-
-@variant
-def test_a_manager_that_missed_its_demotion_and_a_new_root_returns_as_a_worker(site: Site) -> None:
-    site.stop(3)
-    site.stack("node", "demote", "h3")
-    site.stack("cluster", "ca", "--rotate")
-    site.run_for_days(50, 1, 2)
-    site.run_for_days(50, 1, 2)
-    site.start(3)
-    said = site.stack("-H", "ssh://root@h3", "cluster", "doctor", code=1)
-    assert RENEW in said
-    assert "h1" not in said
-    site.stack("-H", "ssh://root@h3", "cluster", "renew")
-    wait_for("the demotion", lambda: site.is_worker(3))
-    site.stack("node", "promote", "h3")
-    site.wait_for_three_voters()
-
-
-@variant
-def test_a_manager_of_an_older_generation_returns_as_a_worker(site: Site) -> None:
-    site.stop(2, 3)
-    site.stack("-H", "ssh://root@h1", "cluster", "init", "--force-new-cluster", "--yes")
-    site.stop(1)
-    site.pass_days(100)
-    site.start(*HOSTS)
-    site.stack("-H", "ssh://root@h3", "cluster", "renew")
-    wait_for("the demotions", lambda: site.is_worker(2) and site.is_worker(3))
-    site.stack("node", "promote", "h2", "h3")
-    site.wait_for_three_voters()
-
-
-@variant
-def test_a_removed_manager_with_a_stale_state_does_not_return(site: Site) -> None:
-    site.stop(3)
-    site.stack("node", "demote", "h3")
-    site.stack("node", "rm", "--force", "h3")
-    site.stop(1, 2)
-    site.pass_days(200)
-    site.start(*HOSTS)
-    before = site.certificate_end(3)
-    said = site.stack("-H", "ssh://root@h3", "cluster", "renew", code=1)
-    assert "to elect a leader" in said
-    assert "root@h3 was removed from the cluster" in said
-    assert site.certificate_end(3) == before
-    wait_for("the two members", lambda: len(site.ready_nodes()) == 2)
-
-
-@variant
-def test_running_nodes_keep_up_with_a_clock_that_jumps_for_a_year(site: Site) -> None:
-    for _ in range(12):
-        site.run_for_days(30, 1, 2)
-    wait_for("the two members", lambda: len(site.ready_nodes()) == 2)

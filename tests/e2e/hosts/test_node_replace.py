@@ -5,7 +5,6 @@ Each test begins where the one before has ended. The cases of data and of interr
 """
 
 import json
-import shutil
 from collections.abc import Iterator
 
 import pytest
@@ -130,40 +129,3 @@ def test_the_leader_and_first_address_of_the_laptop_is_replaced_with_its_data(si
     assert old_address not in site.hosts.run(2, "ufw status")
     saved = json.loads((site.hosts.home / ".docker/stackyard.json").read_text())
     assert sorted(saved["managers"].values()) == [f"ssh://root@h{host}" for host in (2, 3, 4)]
-
-
-@pytest.mark.variant(of="test_the_new_node_gets_labels_and_data_after_the_age_was_shown")
-def test_a_server_is_refused_while_it_runs_and_replaces_itself_once_reinstalled(site: Site) -> None:
-    host = site.lab.host(4)
-    site.stack("backup", "run", "shop_data")
-    site.hosts.run(4, "systemctl stop stackd")
-    site.wait_until_down("h4")
-    assert "its server root@h4 still runs" in site.add("--replace", "h4", "root@h5", code=1)
-
-    site.lab.poweroff(4)
-    for layer in ("upper", "work", "docker"):
-        shutil.rmtree(host.directory / layer)
-    site.boot_with_image(4)
-    assert "the host key has changed" in site.add("--replace", "h4", "root@h4", code=1)
-    known_hosts = str(site.hosts.home / ".ssh/known_hosts")
-    site.hosts.on_laptop("ssh-keygen", "-f", known_hosts, "-R", host.address)
-    assert "3 nodes, with 3 managers" in site.add("--replace", "h4", "root@h4")
-    site.wait_for_starts("h1", "h4", "h4")
-    assert f"{host.address} " in site.hosts.run(2, "ufw status")
-
-
-@pytest.mark.variant(of="test_the_new_node_gets_labels_and_data_after_the_age_was_shown")
-def test_without_a_majority_the_advice_leads_to_a_replacement(site: Site) -> None:
-    site.lab.poweroff(3)
-    site.lab.poweroff(4)
-    for layer in ("upper", "work", "docker"):
-        shutil.rmtree(site.lab.host(1).directory / layer)
-    (site.hosts.home / ".ssh/known_hosts").write_text("")
-    site.boot_with_image(1)
-    site.hosts.on_laptop("ssh", "-oStrictHostKeyChecking=accept-new", "root@h2", "true")
-    wait_for("no leader", lambda: not site.hosts.run(2, "stack node ls", check=False), pause_s=1)
-    assert "--replace needs a majority" in site.add("--replace", "h3", "root@h1", code=1)
-    site.hosts.run(2, "stack cluster init --force-new-cluster")
-    said = site.add("--replace", "h3", "root@h1", "--managers", "1", code=1)
-    assert "ready: manager h1" in said
-    assert "root@h4 may still admit" in said

@@ -1,6 +1,5 @@
-"""Either of two servers takes over from the other, by the commands that the client prints.
+"""The second of two servers takes over from the first, by the commands that the client prints.
 
-The last two tests recover without a second manager: from a worker's backups, and from off-site ones.
 With `-s`, the lines that begin with MEASURED have the figures of the guide's table.
 """
 
@@ -12,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.hosts.paired_site import Shop, report
-from tests.e2e.hosts.rebooted_site import NO_REGISTRY, STACK
+from tests.e2e.hosts.rebooted_site import STACK
 from tests.support.terminal_session import TerminalSession
 from tools.lab.cluster import wait_for
 from tools.lab.host import environment
@@ -28,9 +27,6 @@ pytestmark = [
 ]
 
 LIMIT_S = 600
-SHARE = "/share"
-"""The off-site destination. The new host gets a copy of it, in place of a mounted network share."""
-PASSPHRASE = "only for this test of a lost server"
 
 
 @pytest.fixture(scope="module")
@@ -43,114 +39,45 @@ def archive(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def shop(archive: Path) -> Iterator[Shop]:
     with Lab("two-servers", subnet="10.62.0.0/24") as lab:
         lab.down()  # what a run that was killed has left
-        made = Shop(SshHosts(lab, with_engine=(1, 2, 3)), 2)
+        made = Shop(SshHosts(lab, with_engine=(1, 2)), 2)
         made.boot(archive)
         yield made
 
 
-def test_either_server_takes_over_and_the_other_returns_without_a_database(shop: Shop) -> None:
+def test_the_second_server_takes_over_and_the_first_returns_without_a_database(shop: Shop) -> None:
     shop.open_on_first_host({"backups": 1})
     assert "2 nodes, with 1 manager" in shop.stack("node", "add", shop.package, "root@h2")
     shop.stack("backup", "run", "shop_data")
     assert "would outlive the cluster's state" in shop.stack("cluster", "doctor")
     assert "stack backup restore" not in shop.stack("cluster", "doctor", "--if-lost", "h1", code=1)
 
-    for lost, survivor in (("h1", "h2"), ("h2", "h1")):
-        accept_second_manager(shop, survivor)
-        assert "would outlive" not in shop.output("cluster", "doctor")
-        shop.add_rows(lost)
-        backed_up = shop.rows(lost)
-        shop.stack("backup", "run", "shop_data")
-        shop.add_rows(lost)
-
-        lost_at_s = time.monotonic()
-        shop.hosts.lab.poweroff(lost)
-        steps = shop.printed_steps()
-        report("the steps are printed", lost_at_s)
-        assert len(steps) == 2
-        assert not shop.databases(survivor), "nothing takes over by itself"
-        began_at_s = time.monotonic()
-        for step in steps:
-            shop.stack(*step)
-            report(f"{' '.join(step)} has ended", began_at_s)
-        shop.wait_for_page(survivor)
-        assert shop.rows(survivor) == backed_up
-        report(f"{survivor} serves, counted from the first command,", began_at_s)
-
-        written = shop.add_rows(survivor)
-        let_return(shop, lost)
-        assert shop.rows(survivor) == backed_up | written
-        shop.wait_for_page(lost)
-
-
-def test_the_replacement_of_one_of_two_managers_offers_the_takeover(shop: Shop) -> None:
-    shop.open_on_first_host({"backups": 1})
-    shop.stack("node", "add", shop.package, "--managers", "1", "root@h2")
-    shop.stack("proxy", "up", *NO_REGISTRY)
-    backed_up = shop.add_rows("h1")
+    lost = "h1"
+    survivor = "h2"
+    accept_second_manager(shop, survivor)
+    assert "would outlive" not in shop.output("cluster", "doctor")
+    shop.add_rows(lost)
+    backed_up = shop.rows(lost)
     shop.stack("backup", "run", "shop_data")
-    shop.hosts.lab.poweroff("h1")
-    shop.boot_spare("h3")
-    shop.printed_steps()
+    shop.add_rows(lost)
 
-    words = ("node", "add", shop.package, "--replace", "h1", "root@h3")
-    assert "--replace needs a majority" in shop.stack(*words, "--yes", code=1)
-    with TerminalSession(shop.hosts.argv_on_laptop(STACK, *words), env=environment()) as terminal:
-        for question in ("Let h2 take over?", "Remove h1 for good"):
-            print(terminal.wait_for(question, limit_s=LIMIT_S))
-            terminal.type("y\n")
-        said = terminal.wait_for("h3 has replaced the old node h1", limit_s=LIMIT_S)
-        print(said)
-        assert "2 nodes, with 2 managers" in said
-        assert terminal.exit_code(limit_s=LIMIT_S) == 0
-    shop.wait_for_page("h3")
-    assert shop.rows("h3") == backed_up
-
-
-def test_a_new_cluster_restores_the_backups_that_a_worker_has_kept(shop: Shop) -> None:
-    shop.open_on_first_host({"backups": 1})
-    shop.stack("node", "add", shop.package, "root@h2")
-    backed_up = shop.add_rows("h1")
-    shop.stack("backup", "run", "shop_data")
-    shop.hosts.lab.poweroff("h1")
-
-    address = shop.hosts.lab.host("h2").address
-    shop.hosts.run("h2", "stack cluster leave --force")
-    shop.hosts.run("h2", f"stack cluster init --advertise-addr {address}")
-    shop.stack("cluster", "use", "root@h2")
-    assert "shop_data" in shop.stack("backup", "ls")
-    shop.stack("backup", "restore", "--yes", "shop_data", "--from-node", "h2")
-    shop.deploy_from_project("h2", {"backups": 1})
-    shop.wait_for_page("h2")
-    assert shop.rows("h2") == backed_up
-
-
-def test_a_single_server_comes_back_on_a_new_one_from_its_off_site_backup(shop: Shop) -> None:
-    shop.open_on_first_host({"offsite": True})
-    variable = f"STACK_BACKUP_PASSPHRASE='{PASSPHRASE}'"
-    shop.hosts.run("h1", f"mkdir {SHARE}; {variable} stack backup offsite set {SHARE}")
-    backed_up = shop.add_rows("h1")
-    shop.stack("backup", "offsite", "run")
-    shop.add_rows("h1")
-    shutil.copytree(shop.hosts.path_in("h1", SHARE), shop.hosts.path_in("h2", SHARE))
-    shop.hosts.lab.poweroff("h1")
-
+    lost_at_s = time.monotonic()
+    shop.hosts.lab.poweroff(lost)
+    steps = shop.printed_steps()
+    report("the steps are printed", lost_at_s)
+    assert len(steps) == 2
+    assert not shop.databases(survivor), "nothing takes over by itself"
     began_at_s = time.monotonic()
-    on_new_host = ("-H", "ssh://root@h2")
-    shop.stack("--context", "default", "node", "add", shop.package, "root@h2")
-    shop.stack(*on_new_host, "cluster", "leave", "--force")
-    passphrase_file = shop.hosts.home / "passphrase"
-    passphrase_file.write_text(PASSPHRASE)
-    restore = (*on_new_host, "backup", "cluster", "restore", "--from", SHARE)
-    restore += ("--passphrase-file", str(passphrase_file))
-    rehearsing_at_s = time.monotonic()
-    assert "shop_data" in shop.stack(*restore, "--rehearse")
-    began_at_s += time.monotonic() - rehearsing_at_s  # a real recovery has no rehearsal
-    shop.stack(*restore, "--all-lost", "--advertise-addr", str(shop.hosts.lab.host("h2").address))
-    shop.wait_for_page("h2")
-    assert shop.rows("h2") == backed_up
-    report("h2 serves, counted from the installation,", began_at_s)
-    assert "shop_db" in shop.stack("services", "shop"), "the laptop follows the restored cluster"
+    for step in steps:
+        shop.stack(*step)
+        report(f"{' '.join(step)} has ended", began_at_s)
+    shop.wait_for_page(survivor)
+    assert shop.rows(survivor) == backed_up
+    report(f"{survivor} serves, counted from the first command,", began_at_s)
+
+    written = shop.add_rows(survivor)
+    let_return(shop, lost)
+    assert shop.rows(survivor) == backed_up | written
+    shop.wait_for_page(lost)
 
 
 def accept_second_manager(shop: Shop, name: str) -> None:

@@ -38,3 +38,14 @@ def test_a_port_that_is_not_needed_yet_is_a_warning(
     error, warning = PortCheck([old, new], ports).problems(new, [old], found)
     assert f": {lost} from 10.0.0.1 to 10.0.0.2" in (error if is_error else warning)
     assert not (warning if is_error else error)
+
+
+def test_a_host_whose_packets_arrive_from_another_address_is_refused() -> None:
+    login = object()
+    old = Peer("old", "10.0.0.1", True, login, node_id="n1")  # type: ignore[arg-type]
+    new = Peer("new", "10.0.0.2", False, login)  # type: ignore[arg-type]
+    seen = {f"{new.address} {PLAIN.needed}": "10.0.0.50"}
+    found = {old: Arrivals(set(), set(), set(), seen), new: Arrivals(set(), set(), set(), {})}
+    error, _ = PortCheck([old, new], PLAIN).problems(new, [old], found)
+    assert "NAT" in error
+    assert "10.0.0.50" in error
