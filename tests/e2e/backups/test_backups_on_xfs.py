@@ -46,6 +46,7 @@ def numbers_in(table: bytes) -> list[int]:
     return sorted(int(head) for head in heads if any(head))
 
 
+@pytest.mark.variant(of="test_a_ruined_volume_goes_back_to_yesterday")
 def test_a_restore_has_each_write_up_to_one_moment(on_xfs: Cluster) -> None:
     cluster = on_xfs
     service = {

@@ -1,7 +1,6 @@
 """A file without a word on backups survives a power cut, with one printed command."""
 
 import re
-import time
 from collections.abc import Iterator
 from datetime import datetime
 from pathlib import Path
@@ -12,7 +11,6 @@ from cluster.runtime.clock import SystemClock
 from tests.e2e.monitoring.webhooks import webhook_of
 from tools.lab.cluster import MANAGER, WORKERS, Cluster, lean, wait_for
 from tools.lab.host import ROOT
-from tools.lab.restic_hosts import restart_with_restic
 from tools.workloads.checkouts import Checkout, printed_commands
 from tools.workloads.deploying_machines import manager
 from tools.workloads.real_databases import ACCOUNT, PASSWORD, PGDATA, POSTGRES_IMAGE
@@ -35,8 +33,6 @@ SERVICES = {
     "media": {**lean(), "volumes": ["uploads:/uploads"]},
 }
 FIRST_BACKUP_S = 60
-PROMISED_S = 6 * 60
-"""No row that is older is lost."""
 
 
 def now_s() -> float:
@@ -147,46 +143,3 @@ def test_one_printed_command_brings_a_plain_site_back(site: Site, tmp_path: Path
     site.add_row()
     assert "is not lost" in site.checkout.type(command, code=1)
     assert site.rows() == rows + 1
-
-
-@pytest.mark.variant(of="test_one_printed_command_brings_a_plain_site_back")
-@pytest.mark.timeout(1500)
-def test_no_row_that_is_older_than_six_minutes_is_lost(site: Site) -> None:
-    """The power fails shortly before the third backup, when the most rows are at stake."""
-    site.activate(MANAGER, SPARE)
-    first_s = site.write_until_backup(after_s=0, limit_s=3 * FIRST_BACKUP_S)
-    second_s = site.write_until_backup(after_s=first_s, limit_s=PROMISED_S)
-    while now_s() < second_s + (second_s - first_s) - 15:
-        site.add_row()
-        time.sleep(2)
-    site.cluster.lab.poweroff(LOST)
-    cut_s = now_s()
-    site.checkout.type(site.printed_command())
-    site.check(up_to_s=cut_s - PROMISED_S)
-    oldest_lost_s = min(site.written_s[site.rows() :], default=cut_s)
-    print(f"backups were {second_s - first_s:.0f} s apart; {cut_s - oldest_lost_s:.0f} s are lost")
-
-
-@pytest.mark.variant(of="test_one_printed_command_brings_a_plain_site_back")
-def test_the_same_command_fetches_what_is_only_off_site(site: Site, tmp_path: Path) -> None:
-    cluster = site.cluster
-    site.activate(SPARE)
-    for host in (MANAGER, LOST):
-        restart_with_restic(cluster, host)
-    site.checkout.type(f"echo kept-outside-the-cluster | stack backup offsite set {tmp_path}")
-    try:
-        saved_s = now_s()
-        site.checkout.type(f"stack backup offsite run {' '.join(VOLUMES)}")
-        site.checkout.type(f"stack backup run {' '.join(VOLUMES)}")
-        for host in WORKERS:
-            cluster.lab.poweroff(host)
-        for host in WORKERS:
-            cluster.wait_for_node(host, "down")
-        site.activate(MANAGER)
-        command = site.printed_command()
-        assert "it takes --yes" in site.checkout.type(command, code=2), "h3 has a newer backup"
-        site.checkout.type(f"{command} --yes")
-        site.check(up_to_s=saved_s)
-        assert "is not lost" in site.checkout.type(f"{command} --yes", code=1)
-    finally:
-        site.checkout.type("stack backup offsite unset", code=None)

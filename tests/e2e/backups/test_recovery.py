@@ -54,6 +54,7 @@ def test_a_database_and_files_have_all_writes_from_before_their_backups(cluster:
         RecoverySoak(cluster, clients, seed=1).run(rounds=1, every_s=10)
 
 
+@pytest.mark.variant(of="test_one_block_brings_back_all_storage_of_a_stack")
 def test_a_node_out_of_reach_stops_only_what_asks_for_it_and_its_volumes_are_set_aside(
     cluster: Cluster, tmp_path: Path
 ) -> None:

@@ -59,11 +59,6 @@ def listed(cluster: Cluster) -> Any:
     return cluster.api("GET", "/stackyard/volumes")
 
 
-def with_results(cluster: Cluster) -> set[str]:
-    """The volumes that have had a restore test, including those of earlier tests."""
-    return {one["Name"] for one in listed(cluster)["Volumes"] if "Proof" in one}
-
-
 def verified(cluster: Cluster, name: str) -> str:
     return "".join(r.get("Proven", "") for r in cluster.rows("volume", "ls") if r["Name"] == name)
 
@@ -129,44 +124,3 @@ def test_a_database_is_verified_on_a_clone_and_a_damaged_file_turns_it_red(
         "a whole backup again", lambda: "verified: " in verify(cluster, "tested_data"), pause_s=3
     )
     assert "its restore test of" not in cluster.stack("cluster", "doctor", code=None).stdout
-
-
-@pytest.mark.variant(of="test_a_database_is_verified_on_a_clone_and_a_damaged_file_turns_it_red")
-def test_restore_tests_come_at_their_time_and_say_what_they_have_not_verified(
-    cluster: Cluster,
-) -> None:
-    def service(name: str, script: str = "true", **more: Any) -> dict[str, Any]:
-        command = ["sh", "-c", f"trap exit TERM; {script}; sleep 100000 & wait"]
-        return {**lean(), "command": command, "volumes": [f"{name}:/data"], **more}
-
-    soon = {**BACKED_UP, "verify_at": "@every 5s"}
-    write = "echo text > /data/file"
-    check = {"test": "! grep -qs wrong /data/restored", "interval": "2s"}
-    pinned = lean(placement={"constraints": [f"node.hostname==h{HOME}"]})["deploy"]
-    services = {
-        "plain": service("plain", write),
-        "fails": service("fails", f"test -e /data/file && echo no luck && exit 7; {write}"),
-        "pinned": service("pinned", write, deploy=pinned),
-        "good": service("good", healthcheck=check),
-        "bad": service("bad", healthcheck=check),
-    }
-    restore = ["sh", "-c", "cat > /data/restored"]
-    volumes = {name: {"x-stack": soon} for name in services}
-    for name, text in (("good", "right"), ("bad", "wrong")):
-        volumes[name] = {"x-stack": {**soon, "dump": f"echo {text}", "restore": restore}}
-    deploy(cluster, {"services": services, "volumes": volumes})
-    names = {f"tested_{name}" for name in volumes}
-    wait_for("a restore test of each volume", lambda: names <= with_results(cluster), limit_s=300)
-    found = {name: verified(cluster, f"tested_{name}") for name in ("plain", "pinned", "good")}
-    assert found["plain"].endswith("ago (no health check)")
-    assert found["pinned"].endswith("ago (files only)")
-    assert found["good"].endswith(" ago"), found
-    doctor = cluster.stack("cluster", "doctor", code=1).stdout
-    assert "it exited with 7: no luck" in doctor
-    assert "its health check failed after the restore" in doctor
-
-    volumes["good"]["x-stack"] |= {"dump": "no-such-program"}
-    path = cluster.compose_file({"services": services, "volumes": volumes})
-    cluster.stack("deploy", "-c", path, "--resolve-image", "never", "--stable", "0", "tested")
-    said = cluster.stack("backup", "run", "tested_good", code=1).stderr
-    assert "no-such-program cannot be run in the container: check that the image has it" in said

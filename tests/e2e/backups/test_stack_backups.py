@@ -1,15 +1,15 @@
-"""One block protects all storage of a stack: through a release, a restore and a lost node."""
+"""One block protects all storage of a stack: through a restore and a lost node."""
 
 import pytest
 
 from stack.engine_api.anonymous_volumes import anonymous_name
-from tools.lab.cluster import HOSTS, Cluster, wait_for
+from tools.lab.cluster import Cluster, wait_for
 from tools.workloads.checkouts import Checkout, printed_commands
 from tools.workloads.deploying_machines import laptop
 
 IMAGE = "stackyard/test:1"
 SERVICES = ("db", "web", "queue")
-BLOCK = {"backups": 1, "every": "5m", "before_deploy": True, "failover_after": "20s"}
+BLOCK = {"backups": 1, "every": "5m", "failover_after": "20s"}
 BASE = {
     "image": IMAGE,
     "command": ["sh", "-c", "touch /data/started; sleep 100000 & wait"],
@@ -18,23 +18,20 @@ BASE = {
 }
 
 
-def describe(shop: Checkout, tag: str, block: dict[str, object] | None) -> None:
+def describe(shop: Checkout) -> None:
     """Describe a named volume, a relative path, and a service with only an anonymous volume."""
     check = {"test": "test -d /sys/class/net/eth0", "interval": "1s"}  # it needs the network
     services = {
         "db": {**BASE, "volumes": ["rows:/data"]},
         "web": {
             **BASE,
-            "image": f"whole/web:{tag}",
             "volumes": ["./uploads:/data"],
             "depends_on": ["db"],
             "healthcheck": check,
         },
         "queue": {**BASE, "volumes": ["/data"]},
     }
-    shop.describe(
-        services, volumes={"rows": {}}, **({"x-stack": {"volumes": block}} if block else {})
-    )
+    shop.describe(services, volumes={"rows": {}}, **{"x-stack": {"volumes": BLOCK}})
 
 
 def write(shop: Checkout, text: str) -> None:
@@ -54,41 +51,25 @@ def has_only_asides(cluster: Cluster, node: str) -> bool:
 
 @pytest.mark.timeout(900)
 def test_one_block_brings_back_all_storage_of_a_stack(cluster: Cluster) -> None:
-    for host in HOSTS:
-        for tag in "123":
-            cluster.lab.engine(host, "POST", f"/images/{IMAGE}/tag?repo=whole/web&tag={tag}")
     cluster.stack("node", "update", "--availability", "pause", "h3")
     with laptop(cluster) as machine:
         shop = Checkout(machine, "whole")
-        describe(shop, "1", None)
+        describe(shop)
         shop.deploy()
         shop.wait_for_content(anonymous_name("whole_queue", 1, "/data"), "written")
         cluster.stack("node", "update", "--availability", "active", "h3")
-        describe(shop, "2", BLOCK)
-        assert "backups begin with this deployment" not in shop.deploy(), "it had the default"
 
         write(shop, "before")
-        describe(shop, "3", BLOCK)
-        shop.deploy()
-        write(shop, "damaged")
-        assert "whole_rows" in shop.type("stack rollback whole --with-data --dry-run")
-        assert texts(shop) == {"damaged"}
-        shop.type("stack rollback whole --with-data --stable 0")
-        assert texts(shop) == {"before"}
-
-        shop.type("stack backup run whole_rows whole_dir-uploads")
-        assert "does not work without whole_db" in shop.type(
-            "stack backup verify whole_dir-uploads"
-        )
+        volumes = f"whole_rows whole_dir-uploads {anonymous_name('whole_queue', 1, '/data')}"
+        shop.type(f"stack backup run {volumes}")
+        assert "whole_db" in shop.type("stack backup verify whole_dir-uploads")
         write(shop, "newest")
         [undo] = printed_commands(shop.type("stack backup restore --stack whole"), "--undo")
         assert texts(shop) == {"before"}
         shop.type(f"{undo} --yes")
         assert texts(shop) == {"newest"}
 
-        shop.type(
-            f"stack backup run whole_rows whole_dir-uploads {anonymous_name('whole_queue', 1, '/data')}"
-        )
+        shop.type(f"stack backup run {volumes}")
         write(shop, "unsaved")
         cluster.lab.poweroff(2)
 

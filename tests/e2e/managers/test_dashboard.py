@@ -134,6 +134,7 @@ def test_a_failed_update_shows_its_reason_and_the_way_back(shop: Shop) -> None:
         shop.group.stack("rm", "blog")
 
 
+@pytest.mark.variant(of="test_every_view_shows_its_data_and_markup_stays_text")
 def test_the_logs_of_a_removed_stack_are_searched_in_a_range_of_time(shop: Shop, view: View):
     page = view.watched.page
     long_line = "printf '%020000d level=\\033[31merror\\033[0m\\n' 0"

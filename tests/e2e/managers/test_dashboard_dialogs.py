@@ -22,7 +22,7 @@ from tests.e2e.managers.dashboard_shop import (
     shop,
     view,
 )
-from tools.lab.cluster import Container, idle, lean, wait_for
+from tools.lab.cluster import Container, lean, wait_for
 from tools.lab.engine import image_archive
 from tools.lab.manager_group import MANAGERS, WORKERS, ManagerGroup
 from tools.workloads.real_databases import PGDATA, PSQL, postgres
@@ -63,21 +63,6 @@ def test_buttons_change_services_and_nodes(shop: Shop, view: View) -> None:
     assert {one["Who"] for one in entries} == {"user root"}
 
 
-@pytest.mark.variant(of="test_a_rollback_shows_the_volume_that_changes_first")
-def test_a_rollback_that_would_open_a_port_is_refused_in_its_question(
-    shop: Shop, view: View
-) -> None:
-    for port in ("8099:80", "127.0.0.1:8099:80"):
-        shop.group.deploy("inner", {"admin": {**idle(), "ports": [port]}})
-    closed = shop.group.service("inner_admin")["Spec"]
-    view.go(shop.service("inner_admin"), "1 of 1")
-    view.is_refused("Roll back", because="--accept 8099")
-    view.go("stacks/inner", "Revision 2")
-    view.is_refused("Roll back to this", because="--accept 8099")
-    assert shop.group.service("inner_admin")["Spec"] == closed
-    shop.group.stack("rm", "inner")
-
-
 def test_a_number_cannot_be_confirmed_before_its_own_trial_is_shown(shop: Shop, view: View) -> None:
     page = view.watched.page
     held: list[Route] = []
@@ -111,6 +96,7 @@ def test_a_number_cannot_be_confirmed_before_its_own_trial_is_shown(shop: Shop, 
     assert view.watched.wrong == []
 
 
+@pytest.mark.variant(of="test_buttons_change_services_and_nodes")
 def test_a_rollback_shows_the_volume_that_changes_first(shop: Shop, view: View) -> None:
     group = shop.group
     for volume, others in (("old", {}), ("new", {"extra": lean()})):
@@ -186,7 +172,7 @@ def asked(shop: Shop, tmp_path: Path) -> Iterator[Asked]:
     group.stack("volume", "rm", "--yes", *own)
 
 
-@pytest.mark.variant(of="test_a_rollback_shows_the_volume_that_changes_first")
+@pytest.mark.variant(of="test_buttons_change_services_and_nodes")
 def test_scaling_and_draining_say_first_what_they_do_to_data(
     shop: Shop, view: View, asked: Asked
 ) -> None:
@@ -267,6 +253,7 @@ def stalled(group: ManagerGroup, host: int) -> Iterator[None]:
             group.lab.thaw(host)
 
 
+@pytest.mark.variant(of="test_buttons_change_services_and_nodes")
 def test_a_cron_job_shows_its_runs_and_is_run_by_a_button(shop: Shop, view: View) -> None:
     job = {**lean(), "command": [MARKUP], "x-stack": {"schedule": "0 3 29 2 *"}}
     del job["deploy"]

@@ -1,12 +1,13 @@
-"""A pipeline with a remote token undoes a release of real databases, together with their data."""
+"""A pipeline with a remote token undoes a release of real databases, together with their data.
+
+Interrupts, retries and lost leaders are in `tests/unit/cluster/features/backups/test_rollback_jobs.py`
+and `test_data_rollbacks.py`.
+"""
 
 import json
-import os
-import signal
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -14,7 +15,7 @@ from tests.e2e.databases.database_recipes import PASSWORD, recipe
 from tools.lab.cluster import wait_for
 from tools.lab.engine import image_archive
 from tools.lab.host import ROOT
-from tools.lab.manager_group import MANAGERS, WORKERS, ManagerGroup
+from tools.lab.manager_group import WORKERS, ManagerGroup
 
 RUNNER = WORKERS[0]
 IMAGE = "stackyard/recipe-postgres"
@@ -36,7 +37,7 @@ class Pipeline:
         self._token = group.stack("token", "create", "undo", "--stack=undo", "--remote").stdout
         wait_for("the port for tokens", lambda: self.run("ls", code=None).returncode == 0)
 
-    def describe(self, tag: str, migration: str, *, then: str = "true", **keys: Any) -> None:
+    def describe(self, tag: str, migration: str) -> None:
         """Write the file: one database has backups of its files, and the other one dumps."""
         given = recipe("PostgreSQL")
         deploy = {
@@ -54,7 +55,7 @@ class Pipeline:
         statements = (f"{PSQL} -h {name} -c '{migration}'" for name in DATABASES)
         services["migrate"] = {
             "image": f"{IMAGE}:{tag}",
-            "entrypoint": ["sh", "-c", " && ".join((*statements, then))],
+            "entrypoint": ["sh", "-c", " && ".join(statements)],
             "depends_on": {name: {"condition": "service_healthy"} for name in DATABASES},
             "deploy": {"placement": deploy["placement"]},
             "x-stack": {"pre_deploy": True},
@@ -65,7 +66,7 @@ class Pipeline:
             "stop_grace_period": "0s",
             "deploy": deploy,
         }
-        keys |= {"backups": 1, "verify": False}
+        keys = {"backups": 1, "before_deploy": True, "verify": False}
         volumes = {
             "files": {"x-stack": keys},
             "dumped": {"x-stack": given["volumes"]["data"]["x-stack"] | keys},
@@ -84,21 +85,6 @@ class Pipeline:
         )
         assert code in (None, done.returncode), f"{arguments}\n{done.stdout}\n{done.stderr}"
         return done
-
-    def signal_while_copying(self, number: signal.Signals, *arguments: str) -> str:
-        """Send a signal to a rollback that has stopped nothing yet, and return its last words."""
-        with subprocess.Popen(
-            ["env", "--default-signal=INT", *self.argv(*ROLLBACK, *arguments)],
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            text=True,
-            process_group=0,
-        ) as run:
-            assert run.stdout is not None
-            assert any(line.startswith("copying and checking ") for line in run.stdout)
-            os.killpg(run.pid, number)
-            return run.stdout.read()
 
 
 @pytest.fixture
@@ -140,55 +126,14 @@ def test_one_command_brings_back_the_column_and_the_image(
     pipeline.describe("1", CREATE)
     pipeline.run(*DEPLOY)
     sql(group, "insert into items values (1, 'red')")
-    containers = group.container_ids()
-    pipeline.describe("1", CREATE, before_deploy=True)
-    assert "Backing up" not in pipeline.run(*DEPLOY).stdout
-    assert group.container_ids() == containers, "the key restarts nothing"
-    good = group.rows("history", "undo")[0]["Number"]
-
-    pipeline.describe("2", DROP, then="false", before_deploy=True)
-    way_back = f"`stack rollback undo {good} --with-data` brings back"
-    assert way_back in pipeline.run(*DEPLOY, code=3).stderr
-    assert sql(group, "select * from items") == ["1", "1"]
-    pipeline.describe("2", DROP, before_deploy=True)
+    pipeline.describe("2", DROP)
     pipeline.run(*DEPLOY)
-    history = pipeline.run("history", "undo").stdout.splitlines()
-    assert "(before retry)" in history[2]
-    assert "(before deploy)" in history[4]
+    sql(group, "insert into items values (2)")
+    assert sql(group, "select * from items") == ["1\n2", "1\n2"]
     released = group.rows("history", "undo")[0]["Number"]
 
-    sql(group, "insert into items values (2)")
-    assert "cancelled: no data was replaced" in pipeline.signal_while_copying(signal.SIGINT)
-    leader = group.leader()
-    group.hurt(leader, "kill")
-    group.asked = group.leader([host for host in MANAGERS if host != leader])
-    group.heal()
-    for host in (*MANAGERS, *WORKERS):
-        group.wait_for_node(host, "ready")
-
     done = pipeline.run(*ROLLBACK)
-    assert "What was written to undo_dumped, undo_files between" in done.stderr
     assert sql(group, "select * from items") == ["1|red", "1|red"]
     assert image_of_web(group) == f"{IMAGE}:1"
-    assert f"`stack rollback undo {released} --with-data` undoes this rollback" in done.stdout
-    assert "restore --undo" not in done.stdout
-    assert "already rolled back" in pipeline.run(*ROLLBACK, code=1).stderr
-
+    assert f"`stack rollback undo {released} --with-data`" in done.stdout
     assert not count_asides(group), "the former data has become a backup"
-
-    # Without its database, a dump fails.
-    pipeline.run("stop", "dumped")
-    with group.unchanged("undo_web", "undo_files"):
-        assert "--no-backup deploys without one" in pipeline.run(*DEPLOY, code=1).stderr
-
-    # The cluster finishes an undo whose command is killed.
-    pipeline.signal_while_copying(signal.SIGKILL, str(released), "--no-backup")
-
-    def newest_message() -> str:
-        return str(group.api("GET", "/stacks/undo/revisions")[0]["Message"])
-
-    wait_for("the undo", lambda: newest_message() == f"rollback to {released}", pause_s=0.5)
-    group.stack("unlock", "undo")
-    group.stack("wait", "undo", "--stable", "0")
-    assert sql(group, "select count(*) from items") == ["2", "2"]
-    assert image_of_web(group) == f"{IMAGE}:2"

@@ -4,6 +4,8 @@ import base64
 import os
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 from tests.e2e.conftest import Measure
 from tools.lab.cluster import wait_for
 from tools.lab.distant_hosts import distant_hosts
@@ -14,6 +16,7 @@ LARGEST_CONFIG_BYTES = 1000 * 1024 - 1
 LIMIT_S = 120.0
 
 
+@pytest.mark.variant(of="test_the_history_of_a_fault_schedule_is_linearizable")
 def test_the_largest_configs_are_stored_at_the_first_attempt(
     group: ManagerGroup, measure: Measure
 ) -> None:

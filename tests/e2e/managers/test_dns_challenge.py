@@ -31,6 +31,9 @@ def knot(group, tmp_path):
     os.kill(int((tmp_path / "knot/knot.pid").read_text()), signal.SIGKILL)
 
 
+@pytest.mark.variant(
+    of="test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_lost"
+)
 @pytest.mark.timeout(900)
 def test_a_private_name_and_a_wildcard_are_issued_and_renewed_by_the_next_leader(
     group, knot, tmp_path
