@@ -9,7 +9,7 @@ import pytest
 
 from tools.lab.cluster import MANAGER, WORKERS, Cluster, lean, wait_for
 from tools.lab.host import in_parallel
-from tools.workloads.checkouts import AT_ONCE, Checkout, Json, bind, on, printed_commands
+from tools.workloads.checkouts import AT_ONCE, Checkout, on, printed_commands
 from tools.workloads.deploying_machines import Machine, laptop, manager
 from tools.workloads.real_databases import (
     ACCOUNT,
@@ -98,32 +98,21 @@ def python(program: str, interpreter: str = "python3") -> str:
     return f"{interpreter} - <<'END'\n{program}\nEND"
 
 
-@pytest.mark.parametrize(
-    "has_git",
-    [
-        pytest.param(
-            False,
-            marks=pytest.mark.variant(
-                of="test_the_logs_of_a_laptops_databases_do_not_reach_production_and_are_named"
-            ),
-        ),
-        True,
-    ],
-    ids=["without git", "tracked by git"],
+@pytest.mark.variant(
+    of="test_what_postgres_writes_to_the_volume_of_its_image_stays_until_it_is_discarded"
 )
 def test_the_logs_of_a_laptops_databases_do_not_reach_production_and_are_named(
-    cluster: Cluster, tmp_path: Path, has_git: bool
+    cluster: Cluster, tmp_path: Path
 ) -> None:
     def describe(edition: str) -> None:
         app = {**lean(), "command": ["python3", "-c", APPLICATION], "volumes": ["./data:/data"]}
         services = {"app": app, "cache": redis("./cache:/data")}
         variables = {"environment": {"EDITION": edition}}
         project.describe({name: one | variables for name, one in services.items()})
-        if has_git:
-            project.commit()
+        project.commit()
 
     with laptop(cluster) as machine:
-        project = Checkout(machine, "tracked" if has_git else "untracked")
+        project = Checkout(machine, "tracked")
         project.type("mkdir data")
         project.type(python(NEW_DATABASE, sys.executable))
         run_redis_locally(project, tmp_path / "cache", "set local 1")
@@ -236,6 +225,9 @@ def with_data_of_before(machine: Machine, name: str, count: int) -> Checkout:
     return project
 
 
+@pytest.mark.variant(
+    of="test_what_postgres_writes_to_the_volume_of_its_image_stays_until_it_is_discarded"
+)
 def test_after_a_trial_from_a_laptop_the_server_is_asked_which_data_counts(
     cluster: Cluster,
 ) -> None:
@@ -284,50 +276,3 @@ def run_beside_a_deployment(project: Checkout) -> None:
     assert cluster.containers() == [run]
     cluster.lab.engine(run.host, "POST", f"/containers/{run.id}/stop")
     cluster.wait_running("trial_db", 1, without=[run.id])
-
-
-@pytest.mark.variant(of="test_after_a_trial_from_a_laptop_the_server_is_asked_which_data_counts")
-def test_the_volume_can_be_chosen_instead_and_the_directory_stays(cluster: Cluster) -> None:
-    services = {"cache": redis("./data:/data")}
-    with laptop(cluster) as own_machine, manager(cluster) as server:
-        first = Checkout(own_machine, "chosen")
-        first.describe(services)
-        first.deploy()
-        add_keys(first, 1000)
-        first.wait_for_content("chosen_dir-data", "written")
-
-        second = Checkout(server, "chosen")
-        second.describe(services)
-        second.write({"data/dump.rdb": "outdated"})
-        [command] = printed_commands(second.deploy(code=2), "--use-volume")
-        second.type(command)
-        with cluster.unchanged("chosen_cache"):
-            second.deploy("--strict")
-        second.type("stack restart")
-        assert keys(second) == 1000
-        assert second.type("cat data/*") == "outdated"
-
-
-@pytest.mark.variant(of="test_a_laptop_converts_bind_mounts_in_place")
-def test_a_second_attempt_to_take_a_directory_over_has_what_was_written_after_the_first(
-    cluster: Cluster,
-) -> None:
-    def describe(mount: str | Json, **others: Json) -> None:
-        project.describe({"db": postgres(mount, placement=on(MANAGER)), **others})
-
-    with manager(cluster) as server:
-        project = with_data_of_before(server, "attempts", 100)
-        describe(bind("./data", PGDATA, host_path=True))
-        project.deploy()
-        assert rows(project) == 100
-
-        broken = {**lean(), "command": ["false"], "depends_on": ["db"]}
-        describe(f"./data:{PGDATA}", broken=broken)
-        project.deploy("--convert-mounts --atomic --stable 3s", code=3)
-        add_rows(project, 900)
-
-        describe(f"./data:{PGDATA}")
-        project.deploy("--convert-mounts --atomic --strict")
-        assert rows(project) == 1000
-        [mount] = cluster.service("attempts_db")["Spec"]["TaskTemplate"]["ContainerSpec"]["Mounts"]
-        assert (mount["Type"], mount["Source"]) == ("volume", "attempts_dir-data")

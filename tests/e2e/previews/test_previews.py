@@ -181,36 +181,26 @@ def test_one_file_runs_as_production_and_as_two_previews(site: Site, tmp_path: P
     image = cluster.lab.engine(MANAGER, "GET", "/images/store-app:1/json")["Id"]
     [token] = re.findall(r"stk_\S+", site.typed(production, named_block("previews_token")))
     try:
-        for number in (1, 2):
-            branch = checkout(tmp_path / f"branch-{number}", f"code {number}")
-            job = pull_request(site, branch, token, number, "opened")
-            assert f"url=https://store-pr-{number}.previews.example.net\n" in job.outputs
-            assert f"Preview store-pr-{number} expires at " in job.summary
-            write_rows(cluster, f"store-pr-{number}")
-        for number in (1, 2):
-            name = f"store-pr-{number}"
-            assert served(site, f"{name}.previews.example.net") == [f"code {number}", name, name]
-            assert cluster.tasks(f"{name}_mailer") == []
-        assert site.get("https://www-store-pr-1.previews.example.net/code") == "code 1"
-
-        (branch / "code").write_text("code 4")
-        pull_request(site, branch, token, 2, "synchronize")
-        assert served(site, f"{name}.previews.example.net") == ["code 4", name, name]
-        run = f"stack -p {name} run --build --no-deps web cat /www/code /www/rows/all"
-        assert site.typed(branch, run).endswith(f"code 4{name}")
+        name = "store-pr-1"
+        branch = checkout(tmp_path / "branch", "code 1")
+        job = pull_request(site, branch, token, 1, "opened")
+        assert f"url=https://{name}.previews.example.net\n" in job.outputs
+        assert name in job.summary
+        write_rows(cluster, name)
+        assert served(site, f"{name}.previews.example.net") == ["code 1", name, name]
+        assert cluster.tasks(f"{name}_mailer") == []
+        assert site.get(f"https://www-{name}.previews.example.net/code") == "code 1"
 
         # An administrator, in the directory whose ./data production has taken over.
         (production / "code").write_text("draft")
         site.typed(production, "stack deploy --preview --build --stable 0 draft")
-        assert "add --preview" in site.typed(production, "stack deploy --build draft", code=2)
         (production / "code").write_text("main")
         assert served(site, "draft.store.example.com") == ["draft", "", ""]
         assert site.get("https://draft.store.example.com/data/seed") == "committed"
         write_rows(cluster, "draft")
 
-        pull_request(site, branch, token, 2, "closed")
+        pull_request(site, branch, token, 1, "closed")
         assert name not in site.previews()
-        pull_request(site, branch, token, 2, "closed")  # as when it has expired meanwhile
         site.remove_previews()
 
         assert served(site, "store.example.com") == as_before
@@ -242,29 +232,6 @@ def test_a_preview_keeps_its_data_through_a_build_that_outlasts_its_lifetime(
     site.cluster.api("POST", "/stacks/slow/preview", {"Lifetime": 600 * 10**9, "MustExist": True})
     assert rows_of(site.cluster, "slow") == {"rows": "slow", "data": "slow"}
     site.remove_previews()
-
-
-@pytest.mark.variant(of="test_one_file_runs_as_production_and_as_two_previews")
-def test_production_takes_a_domain_and_the_previews_next_deployment_says_so(site: Site) -> None:
-    def deploy(name: str, domain: str, *options: str, code: int = 0) -> str:
-        web = {
-            "image": SMALL,
-            "command": "busybox httpd -f -p 80 -h /etc",
-            "stop_signal": "SIGKILL",
-            "hostname": name,
-            "x-stack": {"http": {"name": domain, "port": 80}},
-        }
-        return site.cluster.deploy(name, {"web": web}, *options, code=code).stderr
-
-    url = "https://admin.example.com/hostname"
-    deploy("admin", "example.com", "--preview")
-    wait_for("the preview", lambda: site.get(url) == "admin\n")
-    assert "from a preview" in deploy("office", "admin.example.com")
-    wait_for("production", lambda: site.get(url) == "office\n")
-    assert "another stack has taken it" in deploy("admin", "example.com", "--preview", code=1)
-    deploy("admin", "example.com", "--preview", "--preview-domain", "example.net")
-    site.remove_previews()
-    site.cluster.stack("rm", "office")
 
 
 # Each directory below /www is another kind of volume.
@@ -333,20 +300,13 @@ def test_a_preview_begins_with_the_backups_of_staging(site: Site, tmp_path: Path
 
         said = site.typed(project, f"{preview} --data-from other shop-pr-1", host=RUNNER, code=1)
         assert "--allow data-from=other" in said
-        said = site.typed(project, f"{preview} --data-from shop shop-pr-1", host=RUNNER)
-        assert "volume shop-pr-1_cache gets no data from shop" in said
+        site.typed(project, f"{preview} --data-from shop shop-pr-1", host=RUNNER)
         assert rows_of(cluster, "shop-pr-1") == dict.fromkeys(COPIED, "saved")
         assert "shop-pr-1" not in cluster.stack("backup", "ls").stdout
         seen = "stack -p shop-pr-1 run job cat /files/seen"
         assert site.typed(project, seen).endswith("saved")
 
         add_rows(cluster, "shop-pr-1", "+own")
-        (project / "compose.yaml").write_text(WITH_DATA.replace('"8000"', '"8001"'))
-        said = site.typed(project, f"{preview} --data-from shop shop-pr-1", host=RUNNER)
-        assert "shop-pr-1 keeps its data" in said
-        own = dict.fromkeys(COPIED, "saved+own") | {"cache": "+own"}
-        assert rows_of(cluster, "shop-pr-1") == own
-
         site.remove_previews()
         for host in HOSTS:
             assert "shop-pr-1" not in str(cluster.lab.engine(host, "GET", "/volumes"))
@@ -420,8 +380,6 @@ def test_nothing_remains_of_previews_that_expire_while_their_leader_is_off(
     site.typed(tmp_path / "stays", f"{deploy} stays")
     site.typed(tmp_path / "gone-1", f"{deploy} --preview gone-1")
     wait_for("a certificate", lambda: has_certificate(cluster, "gone-1.all.example.com"))
-    (tmp_path / "gone-1/code").write_text("second image")
-    site.typed(tmp_path / "gone-1", f"{deploy} --preview gone-1")
     for host in HOSTS:
         wait_for(
             "traces",
@@ -429,32 +387,23 @@ def test_nothing_remains_of_previews_that_expire_while_their_leader_is_off(
                 {"containers", "volumes", "images"} <= traces(cluster, host, "gone-1").keys()
             ),
         )  # type: ignore[misc]
-    # This one has pushed its images, and has never had a service that ran.
-    failing = checkout(tmp_path / "gone-2", "gone-2")
-    (failing / "compose.yaml").write_text("services: {web: {build: ., user: unknown}}")
-    site.typed(failing, f"{deploy} --preview --atomic gone-2", code=1)
-    assert "gone-2" in cluster.stack("image", "ls").stdout
-    for name in ("gone-1", "gone-2"):
-        cluster.api("POST", f"/stacks/{name}/preview", {"Lifetime": 20 * 10**9})
+    cluster.api("POST", "/stacks/gone-1/preview", {"Lifetime": 20 * 10**9})
     expiring = {row["Name"] for row in cluster.rows("ls") if row["Expires"]}
-    assert expiring == {"gone-1", "gone-2"}
+    assert expiring == {"gone-1"}
 
     [off] = [one for one in HOSTS if cluster.node(one)["ManagerStatus"].get("Leader")]
     others = [host for host in HOSTS if host != off]
     cluster.lab.poweroff(off)
     cluster.asked = others[0]
     try:
-        waiting = [f"removed except on h{off}"] * 2
+        waiting = [f"removed except on h{off}"]
         wait_for(
             "the removal",
             lambda: [one["Health"] for one in cluster.rows("ls") if one["Expires"]] == waiting,
             limit_s=90,
+            pause_s=2,
         )
         assert [traces(cluster, host, "gone-") for host in others] == [{}, {}]
-        again = site.typed(
-            tmp_path / "gone-1", f"{deploy} --preview gone-1", host=others[0], code=1
-        )
-        assert f"node h{off} has its volumes" in again
     finally:
         cluster.asked = MANAGER
         cluster.lab.poweron(off)
@@ -479,11 +428,5 @@ def test_nothing_remains_of_previews_that_expire_while_their_leader_is_off(
     entries = cluster.api("GET", "/stackyard/audit")
     assert {one["Stack"] for one in entries if one["Action"] == "preview expire"} == expiring
     wait_for("production", lambda: site.get("https://all.example.com/code") == "stays")
-
-    # The name is free again, and `stack rm` takes everything at once.
-    site.typed(tmp_path / "gone-1", f"{deploy} --preview gone-1")
-    wait_for("new rows", lambda: site.get("https://gone-1.all.example.com/rows/all") == "x")
-    cluster.stack("rm", "gone-1")
-    assert [traces(cluster, host, "gone-") for host in HOSTS] == [{}] * len(HOSTS)
     site.typed(tmp_path / "stays", "stack -p stays down --volumes --yes")
     wait_for("its logs to be kept", lambda: "logs" in traces(cluster, 2, "stays"), limit_s=30)

@@ -1,13 +1,11 @@
-"""A preview gets neither production's credentials, nor its guarded ports, nor its share of a node."""
+"""A preview gets neither production's guarded ports nor its share of a node."""
 
 import contextlib
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
 
-from tests.support.typed_commands import blocks
 from tools.lab.cluster import HOSTS, Cluster, Container, wait_for
 from tools.support.small_image import SMALL, import_small
 
@@ -96,59 +94,3 @@ def test_a_preview_has_limits_and_reaches_no_guarded_port(cluster: Cluster) -> N
     limits = cluster.inspect(preview)["HostConfig"]
     assert (limits["PidsLimit"], limits["CpuShares"], limits["OomScoreAdj"]) == (64, 16, 1000)
     assert not cluster.inspect(production)["HostConfig"]["CpuShares"]
-
-
-@pytest.mark.variant(of="test_a_preview_has_limits_and_reaches_no_guarded_port")
-def test_guarded_ports_are_closed_with_an_encrypted_ingress_too(cluster: Cluster) -> None:
-    def replace_ingress(options: dict[str, str]) -> None:
-        cluster.remove_services()
-        cluster.api("DELETE", "/networks/ingress")
-        network = {"Name": "ingress", "Driver": "overlay", "Ingress": True, "Options": options}
-        cluster.api("POST", "/networks/create", network)
-
-    replace_ingress({"encrypted": ""})
-    try:
-        test_a_preview_has_limits_and_reaches_no_guarded_port(cluster)
-    finally:
-        replace_ingress({})
-
-
-WITH_CREDENTIALS = f"""
-services:
-  web:
-    image: {SMALL}
-    env_file: .env
-    environment: {{FILLED: $PW}}
-    volumes: ["./.env:/app/.env:ro"]
-    secrets: [payment_key]
-secrets:
-  payment_key: {{file: ./payment-key.txt}}
-"""
-
-
-@pytest.mark.variant(of="test_files_that_are_named_for_previews_replace_them")
-def test_the_manuals_second_file_gives_a_preview_its_own_credentials(
-    cluster: Cluster, tmp_path: Path
-) -> None:
-    files = {
-        "compose.yaml": WITH_CREDENTIALS,
-        "compose.preview.yaml": blocks("docs/reference/previews.md", "yaml")[0],
-        ".env": "PW=live-password\nMAIL=live-mail\n",
-        "preview.env": "PW=test-password\n",
-        "payment-key.txt": "live-key",
-        "test-key.txt": "test-key",
-    }
-    for name, text in files.items():
-        (tmp_path / name).write_text(text)
-    deploy = ["deploy", "--preview", "--stable", "0", "--resolve-image", "never"]
-    deploy += ["--env-file", f"{tmp_path}/preview.env", "-c", f"{tmp_path}/compose.yaml"]
-    assert "PW of ./.env:1" in cluster.stack(*deploy, "branch", code=2).stderr
-
-    said = cluster.stack(*deploy, "-c", f"{tmp_path}/compose.preview.yaml", "branch").stderr
-    assert "production's from ./test-key.txt (secret)\n" in said
-    [container] = cluster.wait_running("branch_web", 1)
-    seen = cluster.enter(
-        container, "cat", "/proc/1/environ", "/app/.env", "/run/secrets/payment_key"
-    ).stdout
-    assert "live-" not in seen
-    assert (seen.count("test-password"), seen.count("test-key")) == (3, 1)

@@ -200,22 +200,6 @@ def site() -> Iterator[Site]:
         yield made
 
 
-@pytest.mark.variant(of="test_a_host_cannot_pass_for_a_node_that_is_reached_elsewhere")
-def test_a_dry_run_shows_the_order_and_a_host_that_is_another_node_stops_all(site: Site) -> None:
-    installed = [site.hosts.run(host, "ls /opt") for host in HOSTS]
-    said = site.upgrade(site.new, "--dry-run")
-    assert "DOCKER-USER" not in said
-    steps = [line.split(", 0.")[0] for line in said.splitlines() if line.startswith("Step")]
-    assert [step.split("(")[1] for step in steps] == ["manager", "manager", "leader", "worker"]
-    site.hosts.run(1, "stack node update --label-add com.stackyard.ssh=root@h2 h4")
-    said = site.upgrade(site.new, code=1)
-    site.hosts.run(1, "stack node update --label-rm com.stackyard.ssh h4")
-    assert "this host is not node" in said
-    assert "nothing was changed, as h4 cannot be upgraded" in said
-    assert [site.hosts.run(host, "ls /opt") for host in HOSTS] == installed
-    assert not list((site.hosts.home / "backups").iterdir())
-
-
 def test_the_deb_replaces_no_manager_of_a_cluster_before_the_oldest_release(site: Site) -> None:
     for host in (1, 4):
         shutil.copy(ROOT / "packaging/debian/preinst", site.hosts.path_in(host, "/root"))

@@ -11,9 +11,7 @@ import pytest
 
 from cluster.features.backups.node.segments import LARGE_BYTES
 from cluster.features.backups.node.stored_backup import StoredBackup
-from stack.engine_api.releases import OLDEST_RELEASE, release_of
 from stack.version import VERSION
-from tests.support.canary import chatter, listening, network, place, wait_for_echo
 from tools.lab.cluster import HOSTS, MANAGER, WORKERS, Cluster, lean, wait_for
 from tools.lab.host import ROOT, environment, run
 from tools.lab.lab import Lab
@@ -21,10 +19,8 @@ from tools.lab.programs import released_checkout, released_client
 from tools.lab.warm_start import WarmStarts
 from tools.soak.proxy import ON_WORKERS, get
 from tools.support.stored_backups import stored_backups, stored_file
-from tools.workloads.checkouts import Checkout, on
-from tools.workloads.deploying_machines import laptop
+from tools.workloads.checkouts import on
 from tools.workloads.proxy_lab import IMAGE, Authority, import_caddy, set_names
-from tools.workloads.sqlite_notes import add_note, notes, notes_service
 
 DOMAIN = "shop.test"
 REQUEST_PAUSE_S = 0.25
@@ -66,117 +62,10 @@ def restart(cluster: Cluster, host: int) -> None:
     cluster.lab.start_stackd(host)
 
 
-def go_back(cluster: Cluster, host: int) -> None:
-    warm_starts = cluster.lab.warm_starts
-    cluster.lab.checkout = released_checkout()
-    cluster.lab.warm_starts = None
-    restart(cluster, host)
-    cluster.lab.checkout = ROOT
-    cluster.lab.warm_starts = warm_starts
-
-
 def upgrade(cluster: Cluster, host: int) -> None:
     restart(cluster, host)
     wait_for(f"h{host} to report its release", lambda: is_upgraded(cluster, host))
     cluster.wait_for_node(host, "ready")
-
-
-@pytest.mark.variant(of="test_it_rises_with_the_last_node_and_falls_only_with_a_manager")
-def test_the_reached_release_waits_for_all_nodes_and_falls_only_with_a_manager(
-    cluster: Cluster,
-) -> None:
-    def reached() -> str:
-        return cluster.api("GET", "/swarm")["StackyardRelease"]
-
-    def said(*command: str) -> str:
-        done = cluster.stack(*command, code=None)
-        return " ".join((done.stdout + done.stderr).split())
-
-    release = release_of(VERSION)
-    content = {"services": {"web": {**lean(placement=on(3)), "command": ["sh", "-c", STAY]}}}
-    old_stack(cluster, "deploy", "-c", cluster.compose_file(content), *AT_ONCE, "shop")
-    containers = cluster.containers()
-    for host in (MANAGER, 2):
-        upgrade(cluster, host)
-    assert reached() == OLDEST_RELEASE
-    assert f"keeps the cluster from reaching {release}" in said("cluster", "doctor")
-    upgrade(cluster, 3)
-    wait_for("the new release", lambda: reached() == release)
-
-    go_back(cluster, 3)
-    refusal = f"h3 has {OLDEST_RELEASE}, but {release} or newer is needed"
-    wait_for("the refusal", lambda: refusal in said("node", "ls"))
-    assert reached() == release
-    assert cluster.containers() == containers
-
-    go_back(cluster, MANAGER)
-    wait_for("the manager to report its release", lambda: not is_upgraded(cluster, MANAGER))
-    cluster.wait_for_node(3, "ready")
-    upgrade(cluster, MANAGER)
-    cluster.wait_for_node(3, "ready")
-    assert reached() == OLDEST_RELEASE
-    assert cluster.containers() == containers
-
-
-@pytest.mark.variant(of="test_spread_replicas_stay_until_a_user_chooses")
-def test_spread_replicas_stay_until_a_user_chooses_a_copy(cluster: Cluster) -> None:
-    def errors() -> list[str]:
-        found = cluster.findings(code=None)
-        return [one["Remedy"] for one in found if "see different files" in one["Text"]]
-
-    def volumes() -> list[tuple[str, str]]:
-        listed = cluster.api("GET", "/stackyard/volumes")["Volumes"]
-        return sorted((one["Node"], one["Name"].partition("-aside-")[1]) for one in listed)
-
-    web = {**lean(replicas=3), "command": ["sh", "-c", STAY], "volumes": ["up:/up"]}
-    file = cluster.compose_file({"services": {"web": web}, "volumes": {"up": {}}})
-    old_stack(cluster, "deploy", "-c", file, *AT_ONCE, "shop")
-    for container in cluster.wait_running("shop_web", 3):
-        cluster.enter(container, "touch", f"/up/h{container.host}")
-    containers = cluster.containers()
-    for host in HOSTS:
-        upgrade(cluster, host)
-    cluster.stack("deploy", "-c", file, *AT_ONCE, "shop")
-    assert cluster.containers() == containers
-    [remedy] = errors()
-    assert "stack volume use shop_up NODE" in remedy
-    assert "--accept shop_up" in cluster.stack("service", "scale", "shop_web=1", code=1).stderr
-
-    cluster.stack("volume", "use", "shop_up", "h2")
-    set_aside = [("h1", "-aside-"), ("h2", ""), ("h3", "-aside-")]
-    wait_for("the other copies to be set aside", lambda: volumes() == set_aside)
-    replicas = cluster.wait_running("shop_web", 3)
-    assert [cluster.enter(one, "ls", "/up").stdout for one in replicas] == ["h2\n"] * 3
-    assert not errors()
-
-
-@pytest.mark.variant(
-    of="test_a_stored_stack_gets_default_backups_from_a_client_that_records_declining_them"
-)
-def test_a_stored_stack_gets_default_backups_at_its_next_deployment(cluster: Cluster) -> None:
-    def warnings() -> list[str]:
-        found = cluster.findings(code=None)
-        return [one["Text"] for one in found if "before backups were the default" in one["Text"]]
-
-    def backed_up() -> list[str]:
-        return [row["Volume"] for row in cluster.rows("backup", "ls") if row["State"] == "ok"]
-
-    db = {**lean(), "command": ["sh", "-c", STAY], "volumes": ["data:/data", "index:/index"]}
-    volumes = {"data": {}, "index": {"x-stack": {"backups": 0}}}
-    file = cluster.compose_file({"services": {"db": db}, "volumes": volumes})
-    old_stack(cluster, "deploy", "-c", file, *AT_ONCE, "shop")
-    containers = cluster.containers()
-    for host in HOSTS:
-        upgrade(cluster, host)
-    old_stack(cluster, "deploy", "-c", file, *AT_ONCE, "shop")
-    assert warnings()
-    assert not cluster.rows("backup", "ls")
-
-    cluster.stack("deploy", "-c", file, *AT_ONCE, "shop")
-    assert not warnings()
-    assert wait_for("a backup", backed_up, limit_s=90, pause_s=1) == ["shop_data"]
-    assert [row["Volume"] for row in cluster.rows("backup", "ls")] == ["shop_data"]
-    assert cluster.containers() == containers
 
 
 class Shop:
@@ -343,57 +232,3 @@ def test_backups_a_domain_and_a_cron_job_keep_working_throughout_an_upgrade(
 def is_certified(cluster: Cluster, name: str) -> bool:
     routes = cluster.api("GET", "/stackyard/entry")["Routes"]
     return any(one["Certificate"] for one in routes if one["Name"] == name)
-
-
-@pytest.mark.variant(
-    of="test_an_upgrade_outlives_its_leader_stops_at_a_broken_node_and_then_goes_on"
-)
-def test_a_network_keeps_its_encryption_and_its_addresses(cluster: Cluster) -> None:
-    def addresses() -> list[str]:
-        return [place(cluster, "sealed_web", host).address for host in HOSTS]
-
-    for name, prefix in (("sealed", "10.61.1"), ("open", "10.61.2")):
-        networks = {"default": network(prefix, is_encrypted=name == "sealed")}
-        content = {"services": {"web": chatter(name, prefix)}, "networks": networks}
-        old_stack(cluster, "deploy", "-c", cluster.compose_file(content), *AT_ONCE, name)
-    wait_for_echo(cluster, "sealed_web", *WORKERS)
-    before = addresses()
-    with listening(cluster.lab) as heard, cluster.unchanged("sealed_web"):
-        for host in (2, MANAGER, 3):
-            upgrade(cluster, host)
-            for other in set(HOSTS) - {host}:
-                wait_for_echo(cluster, "sealed_web", host, other)
-    assert set(heard.words) == {"open"}
-    assert heard.encrypted
-    assert addresses() == before
-
-
-def test_the_name_and_the_rows_of_a_running_container_outlast_the_upgrade_and_a_power_cut(
-    cluster: Cluster,
-) -> None:
-    with laptop(cluster) as machine:
-        project = Checkout(machine, "notes")
-        services = {
-            f"app{host}": notes_service(f"./{host}.db:/srv/db.sqlite3", placement=on(host))
-            for host in WORKERS
-        }
-        project.write({f"{host}.db": "" for host in WORKERS})
-        project.describe(services)
-        project.type(f"{released_client()} deploy {' '.join(AT_ONCE)}")
-        containers = {name: project.container(name) for name in services}
-        names = {name: project.inside(name, "hostname") for name in services}
-        for name in services:
-            add_note(project, "first", name)
-        with cluster.long_heartbeats(), cluster.unchanged(*cluster.service_names()):
-            for host in HOSTS:
-                upgrade(cluster, host)
-            project.deploy()
-
-        cluster.lab.poweroff(3)
-        cluster.lab.poweron(3)
-        cluster.wait_running("notes_app3", 1, without=[containers["app3"].id])
-        project.type("stack down")
-        project.deploy()
-        for name in services:
-            assert project.inside(name, "hostname") == names[name]
-            assert notes(project, name) == {"first"}

@@ -1,4 +1,4 @@
-"""Today's daemons run on what each release has stored; see `tests/recordings/README.md`.
+"""Today's daemons run on what earlier releases have stored; see `tests/recordings/README.md`.
 
 The hosts have no images, so only the service with a pushed image starts. Their clocks show the time
 of the recording, as its certificates, logs and backups have expired since, or will.
@@ -45,10 +45,11 @@ SMALL_FILES = {
 }
 """By volume, the file in its backup, and the content."""
 
-ALWAYS_RUN = ("0.3.0", RELEASES[-1])
-"""The first release with backups of volumes, and the last release."""
-
-ANOTHER_RELEASE = pytest.mark.variant(of="test_a_recorded_cluster_runs_and_all_its_data_comes_back")
+FIRST_WITH_BACKUPS = pytest.param(
+    "0.3.0",
+    marks=pytest.mark.variant(of="test_a_recorded_cluster_runs_and_all_its_data_comes_back"),
+)
+"""The first release with backups of volumes. Unit tests read the recordings of all releases."""
 
 
 class Recording:
@@ -83,11 +84,7 @@ class Recording:
         return self.lab.path_in(WORKER, f"{found['Mountpoint']}/{name}").read_bytes()
 
 
-@pytest.fixture(
-    params=[
-        one if one in ALWAYS_RUN else pytest.param(one, marks=ANOTHER_RELEASE) for one in RELEASES
-    ]
-)
+@pytest.fixture(params=[FIRST_WITH_BACKUPS, RELEASES[-1]])
 def recording(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Recording]:
     with Lab("recorded", subnet=SUBNET) as lab:
         lab.down()  # what a run that was killed has left
