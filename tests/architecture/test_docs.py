@@ -298,7 +298,7 @@ def decisions_block() -> str:
 
 TEXTS = {
     "check-rules": ("docs/reference/check-rules.md", check_rules_block),
-    "compose-keys": ("docs/reference/compose.md", compose_keys_block),
+    "compose-keys": ("docs/reference/compose-differences.md", compose_keys_block),
     "extension-schema": ("docs/design/extensions.md", extension_schema_block),
     "member-versions": ("docs/reference/api.md", member_versions_block),
     "deploy-events": ("docs/reference/ci.md", deploy_events_block),
@@ -317,7 +317,7 @@ MARKDOWN = {
     "writers": ("docs/design/task-model.md", writers_block),
     "filters": ("docs/reference/placement.md", filters_block),
     "error-differences": ("docs/reference/api.md", error_differences_block),
-    "stack-differences": ("docs/reference/compose.md", stack_differences_block),
+    "stack-differences": ("docs/reference/compose-differences.md", stack_differences_block),
     "compose-differences": ("docs/reference/compose-differences.md", compose_differences_block),
 }
 

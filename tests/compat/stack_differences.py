@@ -14,4 +14,4 @@ DIFFERENCES: dict[str, str] = {
     "tmpfs-key": _FURTHER,
     "tmpfs-mode": _FURTHER,
 }
-"""Cases in which we send something else, and why; docs/reference/compose.md prints them."""
+"""Cases in which we send something else, and why, for docs/reference/compose-differences.md."""

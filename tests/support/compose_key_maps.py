@@ -1,4 +1,4 @@
-"""Lists the maps of a compose file, as the table of keys in docs/reference/compose.md has them."""
+"""Lists the maps of a compose file, as docs/reference/compose-differences.md has them."""
 
 from collections.abc import Iterator, Mapping
 
