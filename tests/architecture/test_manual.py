@@ -8,17 +8,15 @@ from tests.support.command_reference import command_reference
 
 ROOT = Path(__file__).parents[2]
 
-FOR_DEVELOPERS = {"architecture.md", "contributing.md", "style.md", "testing.md"}
+FOR_DEVELOPERS = {"architecture.md", "benchmarks.md", "contributing.md", "style.md", "testing.md"}
 
 HOW_IT_WORKS = {
-    "reference/api.md": {"design/logs.md", "design/stacks.md"},
     "reference/audit.md": {"design/audit.md"},
     "reference/backups.md": {"design/volumes.md"},
     "reference/compose.md": {"design/extensions.md"},
     "reference/reverse-proxy.md": {"design/reverse-proxy.md"},
     "reference/certificates.md": {"design/certificates.md"},
     "reference/networking.md": {"design/data-plane.md"},
-    "reference/performance.md": {"design/data-plane.md", "design/rpc.md"},
     "reference/previews.md": {"design/previews.md"},
     "reference/security.md": {"design/trust.md"},
     "reference/tokens.md": {"design/tokens.md"},

@@ -1,1 +1,1 @@
-"""The table of docs/reference/performance.md, and the rows that the benchmarks give to it."""
+"""The table of docs/benchmarks.md, and the rows that the benchmarks give to it."""

@@ -1,4 +1,4 @@
-"""The rows that a benchmark gives to the table in docs/reference/performance.md."""
+"""The rows that a benchmark gives to the table in docs/benchmarks.md."""
 
 import dataclasses
 import json

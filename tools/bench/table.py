@@ -1,6 +1,11 @@
-"""The table in docs/reference/performance.md: the commands that fill it, and how their rows replace old ones."""
+"""The tables of measurements: the commands that fill them, and how their rows replace old ones.
 
-from collections.abc import Sequence
+docs/benchmarks.md has a row for each measurement. A *headline* is a measurement that also has a row
+in docs/reference/performance.md, and its figures stand only there.
+"""
+
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
 
 from tools.bench.rows import Row
 
@@ -35,6 +40,16 @@ COMMANDS = (
 BEGIN = "<!-- written by scripts/bench/table -->\n"
 END = "<!-- end -->"
 HEADER = ("| Measurement | Stackyard | Peer | Docker | Command |", "|---|---|---|---|---|")
+HEADER_OF_HEADLINES = ("| Measurement | Stackyard | Peer |", "|---|---|---|")
+HEADLINE = "[headline](reference/performance.md)"
+"""What docs/benchmarks.md has in place of a headline's figures."""
+
+
+class Pages(NamedTuple):
+    """The texts of the two pages with a table."""
+
+    benchmarks: str
+    headlines: str
 
 
 def name_of(command: str) -> str:
@@ -47,30 +62,53 @@ def name_of(command: str) -> str:
     return program
 
 
-def with_rows(page: str, command: str, rows: Sequence[Row]) -> str:
-    """Return the page with these rows in place of those that the same benchmark has in it."""
-    before, _, rest = page.partition(BEGIN)
-    _, _, after = rest.partition(END)
-    lines = lines_by_benchmark(page)
-    lines[name_of(command)] = [_line(row, command) for row in rows]
+def with_rows(pages: Pages, command: str, rows: Sequence[Row]) -> Pages:
+    """Return the pages with these rows in place of those that the same benchmark has in them."""
+    headlines = lines_by_measurement(pages.headlines)
+    new_lines = []
+    for row in rows:
+        figures = (row.ours, row.peer)
+        if row.measurement in headlines:
+            headlines[row.measurement] = _line(row.measurement, *figures)
+            figures = (HEADLINE, "")
+        new_lines.append(_line(row.measurement, *figures, row.docker, f"`{command}`"))
+    lines = lines_by_benchmark(pages.benchmarks)
+    lines[name_of(command)] = new_lines
     ordered = [line for one in COMMANDS for line in lines.get(name_of(one), ())]
-    table = "".join(f"{line}\n" for line in (*HEADER, *ordered))
-    return before + BEGIN + table + END + after
+    return Pages(
+        benchmarks=_with_table(pages.benchmarks, (*HEADER, *ordered)),
+        headlines=_with_table(pages.headlines, (*HEADER_OF_HEADLINES, *headlines.values())),
+    )
 
 
 def lines_by_benchmark(page: str) -> dict[str, list[str]]:
     """Return the rows of the page's table, by the benchmark that each one names."""
-    _, _, rest = page.partition(BEGIN)
-    table, end, _ = rest.partition(END)
-    if not end:
-        raise ValueError(f"the page has no table between {BEGIN.strip()} and {END}")
     found: dict[str, list[str]] = {}
-    for line in table.splitlines()[len(HEADER) :]:
+    for line in _lines(page):
         *_, command, _ = line.split("`")
         found.setdefault(name_of(command), []).append(line)
     return found
 
 
-def _line(row: Row, command: str) -> str:
-    cells = (row.measurement, row.ours, row.peer, row.docker, f"`{command}`")
+def lines_by_measurement(page: str) -> dict[str, str]:
+    """Return the rows of the page's table, by their first cell."""
+    return {line.split("|")[1].strip(): line for line in _lines(page)}
+
+
+def _lines(page: str) -> list[str]:
+    _, _, rest = page.partition(BEGIN)
+    table, end, _ = rest.partition(END)
+    if not end:
+        raise ValueError(f"the page has no table between {BEGIN.strip()} and {END}")
+    return table.splitlines()[len(HEADER) :]
+
+
+def _with_table(page: str, lines: Iterable[str]) -> str:
+    before, _, rest = page.partition(BEGIN)
+    _, _, after = rest.partition(END)
+    table = "".join(f"{line}\n" for line in lines)
+    return before + BEGIN + table + END + after
+
+
+def _line(*cells: str) -> str:
     return "| " + " | ".join(cells) + " |"

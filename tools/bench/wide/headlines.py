@@ -1,4 +1,4 @@
-"""The rows that `scripts/bench/wide` gives to the table in docs/reference/performance.md."""
+"""The rows that `scripts/bench/wide` gives to the table in docs/benchmarks.md."""
 
 from collections.abc import Iterable, Sequence
 
