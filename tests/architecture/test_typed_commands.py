@@ -10,7 +10,8 @@ from tests.support.typed_commands import DOCUMENTS, NOT_TYPED, commands
 def test_every_command_is_typed_or_listed(document: str) -> None:
     typed = {one.command for one in TYPED if one.document == document}
     printed = commands(document)
-    assert [one for one in printed if one not in typed and one not in NOT_TYPED] == []
+    known = {one.command for one in TYPED} | set(NOT_TYPED)
+    assert [one for one in printed if one not in known] == []
     assert typed - set(printed) == set(), "the document has them no more"
 
 

@@ -1,6 +1,6 @@
 """The commands in README.md and the documents, and which tests type them.
 
-`commands` finds it, and a check compares it with what tests type (`Typed`) and with `NOT_TYPED`, so
+`commands` finds them, and a check compares them with what tests type (`Typed`) and with `NOT_TYPED`, so
 that a command which is new in a document is typed by a test, or named here with the reason.
 """
 
@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 ROOT = Path(__file__).parents[2]
 README: Final = "README.md"
 DEPLOY_GUIDE: Final = "docs/guide/deploy.md"
+INSTALL_GUIDE: Final = "docs/guide/install.md"
 INSTALL: Final = "docs/reference/installation.md"
 _ABOUT_OPERATIONS: Final = (
     "alerts",
@@ -54,7 +55,6 @@ NOT_TYPED: Final = {
     "python3.15 -m venv /opt/stackyard && sudo /opt/stackyard/bin/pip install .": _INSTALLS,
     "/opt/stackyard/bin/stackd install": _SERVICES,
     "stackd install --log-level debug": _SERVICES,
-    "stackd uninstall": _SERVICES,
     **dict.fromkeys(
         (
             "apt install ./stackyard_VERSION_ARCH.deb",
@@ -69,10 +69,6 @@ NOT_TYPED: Final = {
     "stack node uninstall h3 --volumes move": _SSH,
     "uv tool install --reinstall .": "`scripts/soak install` does, before its upgrade",
     "stack node promote h4": "typed with another node's name, for the page about managers",
-    "stack deploy --build": "typed for the guide's page about deploying",
-    "stack node ls": "typed for the installation page",
-    "stack node rebalance": "typed for the maintenance page",
-    "stack top --by node": "typed for the monitoring page",
     "stack backup ls": "tests/e2e/backups/test_backups.py does",
     **dict.fromkeys(
         ("stack proxy up", "stack proxy"),
@@ -160,14 +156,6 @@ NOT_TYPED: Final = {
         ),
         "tests/e2e/backups/test_stack_backups.py does, with the stack's block",
     ),
-    **dict.fromkeys(
-        (
-            "stack history shop",
-            "stack logs --since 1h shop",
-            "stack ps shop",
-        ),
-        "tests/e2e/manual/test_typed_commands.py does, for another page",
-    ),
     "stack backup ls shop_data": "tests/e2e/backups/test_single_node_backups.py does",
     **dict.fromkeys(
         (
@@ -185,7 +173,6 @@ NOT_TYPED: Final = {
     "stack proxy up --behind ADDRESS": "tests/e2e/hosts/test_node_reboot.py does",
     "stack status shop": "tests/e2e/backups/test_recovery.py does, after the loss of a host",
     "stack backup restore shop_data": "tests/e2e/backups/test_recovery.py does, after the loss of a host",
-    "stack cluster doctor": "typed once, for the installation page",
     "stack cluster doctor --strict": "fails on the tests' cluster, which has one manager",
     **dict.fromkeys(
         (

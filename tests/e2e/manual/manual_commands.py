@@ -1,6 +1,6 @@
 """The commands of the manual that the tests type, with what each must print."""
 
-from tests.support.typed_commands import DEPLOY_GUIDE, INSTALL, README, Typed
+from tests.support.typed_commands import DEPLOY_GUIDE, INSTALL, INSTALL_GUIDE, README, Typed
 
 AUTOLOCK = "docs/reference/autolock.md"
 BACKUP = "docs/reference/offsite-backups.md"
@@ -10,29 +10,25 @@ MANAGERS = "docs/reference/managers.md"
 MONITORING = "docs/reference/monitoring.md"
 NETWORKING = "docs/reference/networking.md"
 OPERATIONS = "docs/reference/maintenance.md"
-TROUBLESHOOTING = "docs/reference/troubleshooting.md"
+WHEN_IT_BREAKS = "docs/guide/when-it-breaks.md"
 
 DEPLOY = "stack deploy -c docker-compose.yml shop"
 JOIN = "stack cluster join --token SWMTKN-1-... ADDRESS:2377"
 INIT = "stack cluster init --advertise-addr ADDRESS"
 
-ONE_NODE = (Typed(README, 1, DEPLOY),)
+FIRST_STACK = (Typed(README, 1, DEPLOY),)
 THREE_NODES = (
     Typed(INSTALL, 1, INIT),
     Typed(INSTALL, 1, "stack cluster token worker"),
     Typed(INSTALL, 2, JOIN),
     Typed(INSTALL, 3, JOIN),
-    Typed(INSTALL, 1, "stack node ls"),
-    Typed(INSTALL, 1, "stack cluster doctor"),
-    Typed(INSTALL, 1, "docker -H unix:///run/stackyard/stackd.sock node ls"),
+    Typed(INSTALL_GUIDE, 1, "stack node ls"),
+    Typed(INSTALL_GUIDE, 1, "stack cluster doctor"),
 )
 LOOKS = (
     Typed(MONITORING, 1, "curl --unix-socket /run/stackyard/stackd.sock http://stackd/metrics"),
-    Typed(MONITORING, 1, "stack top"),
     Typed(MONITORING, 1, "stack top --by node"),
     Typed(MONITORING, 1, "stack top --sort memory shop"),
-    Typed(MONITORING, 1, "stack top --by task --once --json"),
-    Typed(LOGS, 1, "stack logs --since 1h shop"),
     Typed(
         LOGS,
         1,
@@ -41,12 +37,10 @@ LOOKS = (
     ),
     Typed(LOGS, 1, "stack cluster logs limit --max-age 14d --max-size 4g"),
     Typed(LOGS, 1, "stack cluster logs rm shop"),
-    Typed(TROUBLESHOOTING, 1, "stack ps shop"),
-    Typed(TROUBLESHOOTING, 1, "stack logs shop"),
+    Typed(WHEN_IT_BREAKS, 1, "stack ps shop"),
+    Typed(WHEN_IT_BREAKS, 1, "stack logs --since 1h shop"),
+    Typed(WHEN_IT_BREAKS, 1, "stack history shop"),
     Typed(OPERATIONS, 1, "docker ps -a --filter label=com.stackyard.cluster"),
-    Typed(TROUBLESHOOTING, 1, "curl -s --unix-socket /run/stackyard/netd.sock http://netd/status"),
-    Typed(TROUBLESHOOTING, 1, "ip netns exec stknet-k2rfzqmk ip route"),
-    Typed(TROUBLESHOOTING, 1, "ip netns exec stknet-k2rfzqmk nft list ruleset"),
     Typed(
         NETWORKING,
         1,
@@ -59,13 +53,6 @@ LOOKS = (
     ),
 )
 AUTHORITY = (
-    Typed(CERTIFICATES, 1, "stack cluster ca"),
-    Typed(CERTIFICATES, 1, "stack node ls"),
-    Typed(
-        CERTIFICATES,
-        1,
-        "openssl x509 -in /var/lib/stackyard/certificates/node.pem -noout -subject -issuer -enddate",
-    ),
     Typed(CERTIFICATES, 1, "stack cluster ca --cert-expiry 720h"),
     Typed(CERTIFICATES, 1, "stack cluster ca --rotate"),
     Typed(CERTIFICATES, 1, "stack cluster ca --rotate --ca-cert root.pem --ca-key root.key"),
@@ -93,13 +80,8 @@ OVER_TCP = (
     ),
 )
 ROLES = (
-    Typed(MANAGERS, 1, "stack cluster token manager"),
     Typed(MANAGERS, 1, "stack node promote worker-1"),
     Typed(MANAGERS, 1, "stack node demote manager-2"),
-)
-MANAGER_LEAVES = (
-    Typed(MANAGERS, 3, "stack cluster leave --force"),
-    Typed(MANAGERS, 1, "stack node rm manager-2"),
 )
 NO_MAJORITY = (Typed(MANAGERS, 1, "stack cluster init --force-new-cluster"),)
 SHUT_OUT = (Typed(CERTIFICATES, 1, "stack node rm --force NODE"),)
@@ -148,9 +130,8 @@ STEP_ROLLBACK = (
 )
 
 TYPED = (
-    *(*ONE_NODE, *THREE_NODES, *LOOKS, *AUTHORITY, *COPY, *RESTORE, *OVER_TCP, *ROLES),
+    *(*FIRST_STACK, *THREE_NODES, *LOOKS, *AUTHORITY, *COPY, *RESTORE, *OVER_TCP, *ROLES),
     *(
-        *MANAGER_LEAVES,
         *NO_MAJORITY,
         *SHUT_OUT,
         *MAINTENANCE,

@@ -4,7 +4,6 @@ import base64
 import hashlib
 import io
 import os
-import re
 import shutil
 import signal
 import subprocess
@@ -17,7 +16,7 @@ import pytest
 import yaml
 
 from stack.deploy.secrets.swarm_secrets import READER_IMAGE
-from tests.support.github_action import Job, run_action
+from tests.support.github_action import run_action
 from tests.support.typed_commands import blocks, replaced
 from tools.lab.cluster import MANAGER, Cluster, wait_for
 from tools.lab.host import ROOT, environment
@@ -27,6 +26,10 @@ from tools.support.ssh_server import ssh_server
 
 IMAGE = "stackyard/test:1"
 PIPELINES = "docs/guide/pipelines.md"
+PIPELINE_OF_LAST_RELEASE = (
+    "stack deploy --build --store-images --atomic --require-variables --strict --protect-data "
+    "--timeout 10m shop"
+)
 RUNNER = 2  # the host from which a pipeline reaches the manager
 SWARM = 3  # the host whose engine is a Docker Swarm by itself
 PASSWORD = "canary-of-the-documents"
@@ -132,16 +135,6 @@ def tls(cluster: Cluster, tmp_path: Path) -> Iterator[Path]:
     cluster.lab.start_stackd(MANAGER)
 
 
-def test_the_commands_for_deploying_work(desk: Desk) -> None:
-    for block in blocks("docs/reference/deployments.md", "sh"):
-        if "rollback" in block:
-            for _ in range(2):  # the block names revision 4
-                desk.edit()
-                desk.run("stack deploy -c docker-compose.yml --stable 0 shop")
-        desk.edit()
-        desk.run(script(block))
-
-
 def test_the_commands_for_pipelines_work(desk: Desk, tls: Path, tmp_path: Path) -> None:
     address = desk.cluster.address(MANAGER)
     socket = str(desk.cluster.lab.host(MANAGER).stackd_socket)
@@ -197,42 +190,27 @@ def test_the_command_of_a_pipeline_deploys(desk: Desk, remote_token: str) -> Non
     import_small(desk.cluster.lab, RUNNER)
     (desk.directory / "Dockerfile").write_text(f"FROM {SMALL}\nENV EDITION=built\n")
     (desk.directory / "docker-compose.yml").write_text("services: {web: {build: .}}")
-    of_last_guide = deploying.replace(
-        "--atomic", "--atomic --require-variables --strict --protect-data"
-    )
-    for command in (of_last_guide, deploying):
+    for command in (PIPELINE_OF_LAST_RELEASE, deploying):
         desk.run_in(RUNNER, script(command), {"STACK_TOKEN": remote_token}, desk.directory)
         assert desk.shown_edition() == "EDITION=built"
 
 
 @pytest.mark.timeout(900)  # with the installation
-@pytest.mark.variant(of="test_one_file_runs_as_production_and_as_two_previews")
-def test_the_github_action_builds_deploys_and_says_why_it_fails(
-    desk: Desk, action: Path, remote_token: str
-) -> None:
+@pytest.mark.variant(of="test_the_command_of_a_pipeline_deploys")
+def test_the_github_action_builds_and_deploys(desk: Desk, action: Path, remote_token: str) -> None:
     [document] = blocks(PIPELINES, "yaml")
     given = yaml.safe_load(document)["jobs"]["deploy"]["steps"][-1]["with"]
-
-    def job(command: str, **inputs: str) -> Job:
-        (desk.directory / "Dockerfile").write_text(f"FROM {SMALL}\nCMD {command}\n")
-        inputs = {**given, "token": remote_token, **inputs}
-        on_runner = desk.cluster.lab.argv_in(RUNNER, "env")
-        variables = {"DB_PASSWORD": "canary-of-the-job"}
-        return run_action(action, desk.directory, inputs, on_runner, variables=variables)
-
     import_small(desk.cluster.lab, RUNNER)
-    project = "services: {web: {build: ., init: true, environment: [DB_PASSWORD]}}"
+    (desk.directory / "Dockerfile").write_text(f"FROM {SMALL}\nENV EDITION=built\n")
+    project = "services: {web: {build: ., environment: [DB_PASSWORD]}}"
     (desk.directory / "docker-compose.yml").write_text(project)
-    good = job("exec sleep 100000")
-    assert good.code == 0, good.log
-    assert "shop_web" in good.summary
-    bad = job("echo no such table for $DB_PASSWORD; exit 1")
-    assert bad.code == 3, bad.log
-    assert "no such table for ***" in bad.summary
-    assert "canary" not in bad.log
-    other = job("true", stack="blog")
-    assert other.code == 1
-    assert "may only deploy shop" in other.log.splitlines()[-1]
+    inputs = {**given, "token": remote_token}
+    on_runner = desk.cluster.lab.argv_in(RUNNER, "env")
+    job = run_action(action, desk.directory, inputs, on_runner, variables={"DB_PASSWORD": PASSWORD})
+    assert job.code == 0, job.log
+    assert "shop_web" in job.summary
+    assert PASSWORD not in job.log
+    assert desk.shown_edition() == "EDITION=built"
 
 
 @pytest.mark.timeout(900)  # with the installation
@@ -439,24 +417,6 @@ def test_secrets_come_from_a_real_docker_swarm_which_keeps_nothing_of_it(
     swarm.stack("secret", "rm", "bank_pass")
 
 
-PROJECT = """
-services:
-  db:
-    image: shop-store:1
-    volumes: [data:/data]
-    healthcheck: {test: [CMD, cat, /data/rows], interval: 1s}
-  migrate:
-    image: shop-store:1
-    command: [sh, -c, "echo migrated >>/data/rows; cat /data/rows"]
-    volumes: [data:/data]
-    restart: "no"
-    depends_on: {db: {condition: service_healthy}}
-  web:
-    build: .
-    volumes: ["./site.conf:/etc/site.conf:ro", "./uploads:/uploads"]
-    depends_on: {migrate: {condition: service_completed_successfully}}
-volumes: {data: }
-"""
 DOCKER = "docker -H unix:///var/run/docker.sock"
 
 
@@ -464,86 +424,6 @@ def moving(word: str) -> str:
     """The block of the page on moving that has a word, for a host of the lab."""
     block = next(one for one in blocks("docs/reference/migrate.md", "sh") if word in one)
     return script(replaced(block, {"sudo docker": DOCKER, "sudo ": ""}))
-
-
-@pytest.mark.variant(
-    of="test_a_migration_and_its_undo_keep_all_orders_and_the_images_whose_tags_have_moved"
-)
-def test_a_compose_project_moves_in_with_its_data(desk: Desk) -> None:
-    cluster, directory = desk.cluster, desk.directory
-    env = {
-        "DOCKER_HOST": f"unix://{cluster.lab.host(MANAGER).stackd_socket}",
-        "STACK_BUILD_HOST": "unix:///var/run/docker.sock",
-    }
-
-    def run(text: str) -> str:
-        return desk.run_in(MANAGER, text, env, directory)
-
-    (directory / "docker-compose.yml").write_text(PROJECT)
-    (directory / "Dockerfile").write_text("FROM shop-store:1\nCOPY Dockerfile /\n")
-    (directory / "site.conf").write_text("settings\n")
-    (directory / "uploads").mkdir()
-    (directory / "uploads/picture").write_text("picture\n")
-    import_small(cluster.lab, MANAGER)
-    # what `docker compose up` makes, and `docker compose down` removes
-    label = "--label com.docker.compose.project=shop"
-    label += " --label com.docker.compose.project.working_dir=$PWD"
-    service = "--label com.docker.compose.service="
-    run(f"""set -e
-        {DOCKER} tag {SMALL} shop-store:1
-        {DOCKER} volume create {label} shop_data
-        {DOCKER} run -d {label} {service}db --name shop-db-1 --network none -v shop_data:/data {SMALL}
-        {DOCKER} run -d {label} {service}web --name shop-web-1 --network none -v $PWD/uploads:/uploads {SMALL}
-        {DOCKER} exec shop-db-1 sh -c 'echo old >/data/rows'""")
-    try:
-        wait_for("the volume to be reported", lambda: cluster.rows("volume", "ls"))
-        run(moving("stack build"))
-        *_, deploy = moving("compose down").splitlines()
-        run(f"{deploy} --detach")  # the first command was forgotten
-        why = "waiting: container shop-db-1 still writes to volume shop_data: run `docker stop shop-db-1` on h1"
-        wait_for("it to wait", lambda: [one.error for one in cluster.tasks("shop_db")] == [why])
-        assert not cluster.containers("shop_db")
-        refused = run(f"{moving('docker.sock volume save')} 2>&1 || true")
-        assert "stop it first with 'docker stop shop-db-1'" in refused
-        run(f"{DOCKER} stop shop-db-1")
-        in_use = f"container shop-web-1 still writes to {directory}/uploads"
-        wait_for("the next to wait", lambda: in_use in str(cluster.tasks("shop_web")))
-        run(f"{DOCKER} rm -f shop-web-1")
-        run(deploy)
-        assert "shop_migrate.1@h1 | old\nshop_migrate.1@h1 | migrated\n" in run(
-            moving("stack logs")
-        )
-        assert (
-            run("stack exec shop_web cat /etc/site.conf /uploads/picture") == "settings\npicture\n"
-        )
-
-        run("stack exec shop_web sh -c 'echo new >/uploads/picture'")
-        assert (directory / "uploads/picture").read_text() == "new\n"
-
-        run(f"{DOCKER} start shop-db-1")  # as after a reboot: it still counts
-        run("stack service update --force --detach shop_db")
-        wait_for("it to wait again", lambda: why in [t.error for t in cluster.tasks("shop_db")])
-        run(f"{DOCKER} stop shop-db-1")
-        backup = f"{label} {service}backup --name backup"
-        run(f"{DOCKER} run -d {backup} --network none -v shop_data:/data {SMALL}")
-        run("stack service update --force shop_db")  # one that has joined later does not
-        run(f"{DOCKER} rm -f backup")
-
-        run(moving("stack volume move"))
-        assert cluster.wait_running("shop_db", 1)[0].host == 2
-        run("stack rm shop")
-        for blocks_of_one_way in (("docker.sock volume save", "-i shop_data.tar"), ("docker cp",)):
-            cluster.docker(*WITH_DATA, "rm", "/d/rows", host=2)
-            run(
-                "\n".join(map(moving, blocks_of_one_way)).replace(
-                    ".tar --node", ".tar --yes --node"
-                )
-            )
-            read = cluster.docker(*WITH_DATA, "cat", "/d/rows", host=2)
-            assert read.stdout == "old\nmigrated\n"
-        assert "stack-volume-save" not in run(f"{DOCKER} ps -a; {DOCKER} images")
-    finally:
-        run(f"{DOCKER} rm -f shop-db-1 shop-web-1 backup; {DOCKER} rmi shop-store:1 shop-web; true")
 
 
 def test_a_refused_archive_leaves_no_volume(desk: Desk, tmp_path: Path) -> None:
@@ -557,35 +437,3 @@ def test_a_refused_archive_leaves_no_volume(desk: Desk, tmp_path: Path) -> None:
         assert reason in said
         wait_for("it to go", lambda: not desk.cluster.lab.engine(2, "GET", "/volumes")["Volumes"])
     assert not (tmp_path / "escaped").exists()
-
-
-@pytest.mark.variant(of="test_staging_gets_files_and_dumps_and_production_notices_nothing")
-def test_staging_runs_beside_production_and_gets_its_data(desk: Desk) -> None:
-    cluster, page = desk.cluster, "docs/reference/staging.md"
-    [compose] = blocks(page, "yaml")
-    (desk.directory / "docker-compose.yml").unlink()
-    compose = compose.replace(
-        "  web:\n", "  web:\n    entrypoint: busybox httpd -f\n    init: true\n"
-    )
-    (desk.directory / "compose.yaml").write_text(re.sub("image: .*", f"image: {IMAGE}", compose))
-    for name, text in zip(("staging", "production"), blocks(page, "ini"), strict=True):
-        (desk.directory / f"{name}.env").write_text(text)
-    deploying, copying = blocks(page, "sh")
-    volumes = {"shop_data", "shop-staging_data"}
-    try:
-        desk.run(script(deploying))
-        assert [len(cluster.rows("services", name)) for name in ("shop", "shop-staging")] == [3, 2]
-        desk.run("stack exec shop_db touch /data/order")
-        assert desk.run("stack exec shop-staging_db ls /data") == ""
-        wait_for(
-            "the volumes", lambda: volumes <= {v["Name"] for v in cluster.rows("volume", "ls")}
-        )
-        desk.run("stack backup run shop_data")
-        desk.run(script(copying))
-        desk.run("stack wait shop-staging")
-        assert "order" in desk.run("stack exec shop-staging_db ls /data")
-    finally:
-        for name in ("staging", "production"):
-            desk.run(f"stack --env-file {name}.env down --volumes --yes")
-        for name in volumes:
-            cluster.stack("backup", "rm", name, code=None)

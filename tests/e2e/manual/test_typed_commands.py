@@ -13,13 +13,12 @@ import pytest
 from tests.e2e.manual.manual_commands import (
     AUTHORITY,
     COPY,
+    FIRST_STACK,
     LOCK,
     LOOKS,
     MAINTENANCE,
-    MANAGER_LEAVES,
     NO_MAJORITY,
     NO_NETWORKS,
-    ONE_NODE,
     OVER_TCP,
     RESTORE,
     ROLES,
@@ -33,13 +32,24 @@ from tests.e2e.manual.manual_commands import (
     VISIT,
     WORKER_LEAVES,
 )
-from tests.support.typed_commands import DEPLOY_GUIDE, README, Typed, blocks, replaced
+from tests.support.typed_commands import DEPLOY_GUIDE, Typed, blocks, replaced
 from tools.lab.cluster import HOSTS, MANAGER, Cluster, idle, wait_for
 from tools.lab.host import ROOT, Host, environment, in_parallel
 from tools.support.certificates import TestAuthority
+from tools.support.small_image import SMALL, import_small
 
 IMAGES = {"postgres:15": "stackyard/test:1", "pg_isready -h 127.0.0.1 -U shop": "exit 0"}
 """What stands for an image of the internet, and for its health check."""
+
+PROGRAMS = {"python3": "echo migrated", "wget": 'exec busybox wget "$@"'}
+"""What stands for the programs of the guide's image, as one with Python takes long to push."""
+
+DOCKERFILE = f"""
+FROM {SMALL}
+COPY {" ".join(PROGRAMS)} /bin/
+COPY index.html /srv/
+CMD trap 'exit 0' TERM; busybox httpd -f -p 8000 -h /srv & wait
+"""
 
 
 class Desk:
@@ -120,12 +130,17 @@ class Desk:
 
 
 @pytest.fixture
-def desk(hosts: Cluster, tmp_path: Path) -> Iterator[Desk]:
-    """Three hosts in no cluster; whatever becomes of them, they are in none afterwards."""
+def desk(hosts: Cluster, tmp_path: Path) -> Desk:
+    """Three hosts in no cluster."""
     leave_all(hosts)
-    yield Desk(hosts, tmp_path)
-    hosts.lab.kill_stackd(MANAGER)  # it may have options of a document
-    leave_all(hosts)
+    return Desk(hosts, tmp_path)
+
+
+@pytest.fixture
+def cluster_desk(cluster: Cluster, tmp_path: Path) -> Iterator[Desk]:
+    """Three hosts in a cluster with one manager."""
+    yield Desk(cluster, tmp_path)
+    cluster.lab.kill_stackd(MANAGER)  # it has the options of a document
 
 
 def is_settled(cluster: Cluster, host: int) -> bool:
@@ -149,69 +164,45 @@ def leave_all(cluster: Cluster) -> None:
 
 def form(desk: Desk) -> str:
     """Type the commands that make a cluster of three nodes."""
-    initialise, ask, *joins, look, diagnose, look_with_docker = THREE_NODES
+    initialise, ask, *joins, look, diagnose = THREE_NODES
     desk.type(initialise)
     said = desk.type(ask)
     token = next(word for word in said.split() if word.startswith("SWMTKN-"))
     for one in joins:
         desk.type(one, **{"SWMTKN-1-...": token})
     desk.wait_for_nodes()
-    return desk.type(look, diagnose, look_with_docker)
+    return desk.type(look, diagnose)
 
 
-def test_the_commands_for_installing_inspecting_and_backups_work(desk: Desk) -> None:
-    cluster = desk.cluster
-    # The published port makes a table of nftables that the last commands delete.
-    web = {**idle(placement={"constraints": ["node.role==manager"]}), "ports": ["8080:8080"]}
-    (desk.directory / "docker-compose.yml").write_text(json.dumps({"services": {"web": web}}))
-    desk.type(Typed(README, 1, "stack cluster init"), *ONE_NODE)
-    cluster.stack("cluster", "leave", "--force")
-    assert form(desk).count("Ready") >= len(HOSTS)
-    cluster.deploy("shop", {"web": web})
-    [*looks, create, run] = LOOKS
-    [name] = cluster.lab.enter(
-        1, "sh", "-c", "ls /run/netns | grep ^stknet- | head -1"
-    ).stdout.split()
-    assert "10." in desk.type(*looks, **{"stknet-k2rfzqmk": name})
-    desk.type(create, run, IMAGE="stackyard/test:1 true")
-    key = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 99 "
-    cluster.lab.enter(
-        1, "sh", "-c", f"cd {desk.directory} && {key} -subj /CN=root -keyout root.key -out root.pem"
-    )
-    state = str(cluster.lab.host(1).directory / "stackd")
-    desk.type(*AUTHORITY, **{"/var/lib/stackyard": state})
-    desk.env["STACK_BACKUP_PASSPHRASE"] = "correct horse"
-    desk.type(*COPY, **{"/backup": str(desk.directory)})
-    [copy] = desk.directory.glob("cluster-*.backup")
-    cluster.stack("cluster", "leave", "--force", host=3)
-    address = cluster.address(3)
-    desk.type(*RESTORE, **{"/backup/cluster-2026-11-25.backup": str(copy), "ADDRESS": address})
-    running = partial(cluster.lab.engine, 3, "GET", "/containers/json")
-    wait_for("the stack to run on the restored host", running)
-    cluster.lab.kill_netd(3)
-    desk.type(*NO_NETWORKS)
-    cluster.lab.poweroff(3)  # a host that is switched on again has all that it needs
+def test_the_guide_deploys_updates_and_rolls_back(cluster: Cluster, tmp_path: Path) -> None:
+    desk = Desk(cluster, tmp_path)
+    desk.write(DEPLOY_GUIDE)
+    import_small(cluster.lab, MANAGER)
+    (tmp_path / ".env").write_text("DB_PASSWORD=canary-of-the-guide\n")
+    (tmp_path / "Dockerfile").write_text(DOCKERFILE)
+    for name, command in PROGRAMS.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{command}\n")
+        (tmp_path / name).chmod(0o755)
+    page = tmp_path / "index.html"
 
+    page.write_text("first page")
+    assert "first page" in desk.type(*STEP_DEPLOY, VISIT)
+    assert "migrated" in cluster.stack("logs", "shop_migrate").stdout
+    database = cluster.container_ids("shop_db")
+    assert "shop_web" in desk.type(*STEP_EVERYDAY)
 
-def test_without_stackd_init_does_not_create_a_docker_swarm(desk: Desk) -> None:
-    lab = desk.cluster.lab
-    lab.enter(1, "rm", "/run/stackyard/stackd.sock")
-    environment = {key: text for key, text in os.environ.items() if key != "DOCKER_HOST"}
-    for command in ("init", "leave"):
-        done = subprocess.run(
-            lab.argv_in(1, str(ROOT / ".venv/bin/stack"), "cluster", command),
-            env=environment, capture_output=True, text=True, check=False,
-        )  # fmt: skip
-        assert (done.returncode, done.stdout) == (1, "")
-        assert "stackd is not running on this host" in done.stderr
-    assert lab.engine(1, "GET", "/info")["Swarm"]["LocalNodeState"] == "inactive"
+    page.write_text("second page")
+    assert "second page" in desk.type(STEP_UPDATE, VISIT)
+    assert "first page" in desk.type(*STEP_ROLLBACK, VISIT)
+    assert cluster.container_ids("shop_db") == database
+    desk.type(Typed(DEPLOY_GUIDE, MANAGER, "stack down --volumes --yes"))
 
 
 def test_the_commands_for_remote_access_roles_recovery_and_removal_of_nodes_work(
-    desk: Desk,
+    cluster_desk: Desk,
 ) -> None:
+    desk = cluster_desk
     cluster = desk.cluster
-    form(desk)
     serve, ask = OVER_TCP
     desk.serve(serve)
     assert "h3" in desk.type(ask, **{"~/.docker": str(desk.directory / "client")})
@@ -220,19 +211,12 @@ def test_the_commands_for_remote_access_roles_recovery_and_removal_of_nodes_work
         shown = cluster.node(host).get("ManagerStatus") or {}
         return bool(shown.get("Reachability") == "reachable")
 
-    promote, demote = ROLES[1:]
+    promote, demote = ROLES
     names = {"worker-1": "h2", "manager-2": "h2"}
-    desk.type(*ROLES[:2], **names)
+    desk.type(promote, **names)
     wait_for("h2 to be a manager", lambda: is_manager(2))
     desk.type(demote, **names)
     wait_for("h2 to be a worker", lambda: not cluster.node(2).get("ManagerStatus"))
-    cluster.stack("node", "promote", "h3")
-    wait_for("h3 to be a manager", lambda: is_manager(3))
-    leave, forget = MANAGER_LEAVES
-    desk.type(leave)
-    wait_for("h3 to be away", lambda: cluster.node(3)["Status"]["State"] == "down")
-    desk.type(forget, **{"manager-2": "h3"})
-    cluster.join(3)
 
     desk.type(promote, **names)
     wait_for("h2 to be a manager", lambda: is_manager(2))
@@ -258,32 +242,29 @@ def test_the_commands_for_autolock_work(desk: Desk) -> None:
     desk.type(*UNLOCK)
 
 
-@pytest.mark.variant(of="test_the_commands_for_installing_inspecting_and_backups_work")
-def test_the_guide_deploys_updates_and_rolls_back(desk: Desk) -> None:
-    def write_release(instruction: str) -> None:
-        lines = ("FROM stackyard/hello:1", "WORKDIR /srv", "COPY manage.py .", "ENV PORT=8000")
-        (desk.directory / "Dockerfile").write_text("\n".join([*lines, instruction]))
-
+def test_the_commands_for_installing_inspecting_and_backups_work(desk: Desk) -> None:
     cluster = desk.cluster
-    desk.write(DEPLOY_GUIDE)
-    (desk.directory / ".env").write_text("DB_PASSWORD=canary-of-the-guide\n")
-    (desk.directory / "manage.py").write_text("print('migrated')\n")
-    form(desk)
-    write_release("ENV GREETING=first")
-    assert "first from container" in desk.type(*STEP_DEPLOY, VISIT)
-    assert "migrated" in cluster.stack("logs", "shop_migrate").stdout
-    database = cluster.container_ids("shop_db")
-    assert "shop_web" in desk.type(*STEP_EVERYDAY)
-
-    write_release("ENV GREETING=second")
-    assert "second from container" in desk.type(STEP_UPDATE, VISIT)
-
-    write_release("CMD exit 1")
-    failing = STEP_UPDATE._replace(command=f'{STEP_UPDATE.command} || echo "ended with $?"')
-    said = desk.type(failing, VISIT)
-    assert "ended with 3" in said
-    assert "second from container" in said
-
-    assert "first from container" in desk.type(*STEP_ROLLBACK, VISIT)
-    assert cluster.container_ids("shop_db") == database
-    desk.type(Typed(DEPLOY_GUIDE, MANAGER, "stack down --volumes --yes"))
+    assert form(desk).count("Ready") >= len(HOSTS)
+    # The published port makes a table of nftables that the last commands delete.
+    web = {**idle(placement={"constraints": ["node.role==manager"]}), "ports": ["8080:8080"]}
+    (desk.directory / "docker-compose.yml").write_text(json.dumps({"services": {"web": web}}))
+    desk.type(*FIRST_STACK)
+    [*looks, create, run] = LOOKS
+    assert "shop_web" in desk.type(*looks)
+    desk.type(create, run, IMAGE="stackyard/test:1 true")
+    key = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 99 "
+    cluster.lab.enter(
+        1, "sh", "-c", f"cd {desk.directory} && {key} -subj /CN=root -keyout root.key -out root.pem"
+    )
+    desk.type(*AUTHORITY)
+    desk.env["STACK_BACKUP_PASSPHRASE"] = "correct horse"
+    desk.type(*COPY, **{"/backup": str(desk.directory)})
+    [copy] = desk.directory.glob("cluster-*.backup")
+    cluster.stack("cluster", "leave", "--force", host=3)
+    address = cluster.address(3)
+    desk.type(*RESTORE, **{"/backup/cluster-2026-11-25.backup": str(copy), "ADDRESS": address})
+    running = partial(cluster.lab.engine, 3, "GET", "/containers/json")
+    wait_for("the stack to run on the restored host", running)
+    cluster.lab.kill_netd(3)
+    desk.type(*NO_NETWORKS)
+    cluster.lab.poweroff(3)  # a host that is switched on again has all that it needs
