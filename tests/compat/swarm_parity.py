@@ -66,7 +66,7 @@ UPDATES = {
     "greatest failure ratio": _yes(_SCENARIO.format("failure_ratio")),
     "order start-first": _yes(_SCENARIO.format("start_first")),
     "order stop-first waits until the new task is prepared": _yes(
-        f"{_UPDATES}::test_an_update_to_a_missing_image_keeps_the_old_tasks_and_is_rolled_back",
+        "simulation/test_cluster_model.py::test_an_update_to_a_missing_image_keeps_the_running_tasks",
         "Docker Swarm does not wait",
     ),
     "changes of labels, placement or policies restart nothing": _yes(
@@ -189,7 +189,9 @@ NODES = {
 }  # fmt: skip
 
 FILES = {
-    "stored encrypted": _yes("e2e/services/test_secrets.py::test_no_secret_is_on_any_disk"),
+    "stored encrypted": _yes(
+        "e2e/services/test_secrets.py::test_files_have_owner_and_mode_and_are_only_on_nodes_that_need_them"
+    ),
     "only on nodes with a task that needs them": _yes(
         "unit/cluster/dispatcher/test_assignments.py::test_a_node_gets_only_the_files_that_its_tasks_need"
     ),

@@ -59,6 +59,9 @@ async def visitor(site, url=None, **headers):
     return await site.stack.enter_async_context(session)
 
 
+@pytest.mark.variant(
+    of="test_a_connection_serves_the_next_request_after_a_small_body_that_nobody_read"
+)
 async def test_uwsgi_gets_every_post_although_it_closes_connections_without_notice(site):
     uwsgi = tool("uwsgi")
     libraries = ":".join(map(str, uwsgi.glob("**/lib/*-linux-gnu")))
@@ -146,6 +149,7 @@ async def test_no_type_is_guessed_for_a_response_that_forbids_that(site):
 
 
 @pytest.mark.timeout(300)
+@pytest.mark.variant(of="test_a_server_that_answers_while_it_reads_gets_the_whole_upload")
 async def test_streams_uploads_and_downloads_go_on_after_a_pause(site):
     """They share one test, as each has to wait for more than Caddy's own limit."""
     pause_s = CADDYS_IDLE_LIMIT_S + 8  # the buffers have to fill first

@@ -43,6 +43,7 @@ def test_the_log_of_a_file_that_has_become_a_database_is_rescued_at_a_crash(
     assert not [one for one in project.findings() if "SQLite" in one]
 
 
+@pytest.mark.variant(of="test_the_log_of_a_file_that_has_become_a_database_is_rescued_at_a_crash")
 def test_a_database_whose_log_cannot_be_kept_is_named_and_its_backup_is_incomplete(
     project: Checkout,
 ) -> None:

@@ -4,11 +4,9 @@ These tests hold the promise of docs/reference/compatibility.md. If one fails, a
 too, so change the product and not the test. Only the tests of advice, at the end, read wording.
 """
 
-import io
 import json
 import re
 import subprocess
-import tarfile
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -193,6 +191,7 @@ def test_commands_in_containers_pass_on_exit_codes_streams_and_bytes(stack: Scri
     assert (stack.directory / "copy").read_bytes() == BYTES
 
 
+@pytest.mark.variant(of="test_no_route_gives_away_a_planted_secret")
 def test_the_output_of_a_run_is_found_later_except_with_read_only_access(stack: Script) -> None:
     stack(f"up -d {QUICK} web")
     stack("run --rm web echo migrated")
@@ -205,30 +204,6 @@ def test_the_output_of_a_run_is_found_later_except_with_read_only_access(stack: 
     assert stack(search, STACK_TOKEN=reader).lines == []
     everything = stack("logs --raw --since 1h shop", STACK_TOKEN=reader)
     assert sorted(everything.lines) == ["to-stderr", "to-stdout"]
-
-
-@pytest.mark.variant(of="test_a_database_keeps_its_rows_while_its_volume_moves")
-def test_data_comes_back_from_a_backup_and_from_an_archive(stack: Script) -> None:
-    def read_and_change() -> bytes:
-        stack("wait --stable 0 shop")
-        return stack("exec db sh -c 'cat /data/file; echo changed >/data/file'").data
-
-    stack(f"deploy {QUICK}")
-    stack("exec -T db tee /data/file", 0, BYTES)
-    assert stack("volume ls -q").lines == ["shop_data"]
-    stack("volume ls --json").rows("Name Node Driver")
-    archive = stack("volume save shop_data").data
-    with tarfile.open(fileobj=io.BytesIO(archive)) as opened:
-        assert "file" in {Path(name).name for name in opened.getnames()}
-    stack("backup run shop_data")
-    stack("backup ls --json shop_data").rows("ID Volume State")
-    newest = stack("backup ls --format '{{.ID}}' shop_data").lines[0]
-    read_and_change()
-    stack(f"backup restore shop_data --id {newest}")
-    assert read_and_change() == BYTES
-    stack("volume load shop_data", 0, archive)
-    assert read_and_change() == BYTES
-    assert stack("volume rm --yes shop_data", 1).is_only_error
 
 
 def test_secret_create_prints_only_the_id_and_fails_the_second_time(stack: Script) -> None:

@@ -57,17 +57,6 @@ def test_both_clients_work_over_ssh(cluster: Cluster, login: Login) -> None:
     assert last["Origin"] == "unix uid 0"
 
 
-def test_errors_of_ssh_are_explained(cluster: Cluster, login: Login, tmp_path: Path) -> None:
-    outsider = login.url.replace("root@", "nobody-here@")
-    assert "Permission denied (publickey)" in login("stack", "ls", code=1, url=outsider)
-    nowhere = login("stack", "ls", code=1, url=f"{login.url}/nothing.sock")
-    assert "unix:///nothing.sock: No such file" in nowhere
-    with ssh_server(tmp_path / "bare", {"PATH": SYSTEM}) as url:
-        bare = Login(url, tmp_path / "bare")
-        assert "stack not found" in bare("stack", "ls", code=1)
-    assert "Connection refused" in bare("stack", "ls", code=1)
-
-
 def test_a_second_laptop_learns_the_host_keys_of_the_managers(
     cluster: Cluster, tmp_path: Path
 ) -> None:

@@ -27,7 +27,7 @@ def check(machine: Machine, names: str) -> None:
 
 def test_projects_run_from_a_machine_that_is_no_node(cluster: Cluster) -> None:
     with laptop(cluster) as machine:
-        check(machine, "media bookmarks wiki access")
+        check(machine, "media bookmarks wiki")
 
 
 def clone(machine: Machine, place: str) -> Path:

@@ -109,6 +109,7 @@ def exports_since(cluster: Cluster, host: int, since: str) -> str:
     return cluster.lab.enter(host, "docker", "events", *period, "--filter=event=save").stdout
 
 
+@pytest.mark.variant(of="test_layers_are_compressed_and_only_missing_ones_are_sent")
 def test_an_engine_in_another_namespace_sends_only_missing_layers(
     cluster: Cluster, laptop: Laptop, tmp_path: Path
 ) -> None:
@@ -125,7 +126,7 @@ def test_an_engine_in_another_namespace_sends_only_missing_layers(
     assert cluster.lab.engine(builder, "GET", f"/images/json?filters={names}") == []
 
 
-@pytest.mark.variant(of="test_an_engine_in_another_namespace_sends_only_missing_layers")
+@pytest.mark.variant(of="test_a_project_with_builds_runs_on_all_nodes")
 def test_a_laptop_without_docker_builds_on_a_node(
     cluster: Cluster, laptop: Laptop, tmp_path: Path
 ) -> None:

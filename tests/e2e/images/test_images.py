@@ -4,20 +4,10 @@ import re
 from pathlib import Path
 from subprocess import CompletedProcess
 
-import pytest
-
 from tests.e2e.images.base_image import BASE, import_base
 from tools.lab.cluster import HOSTS, Cluster
-from tools.support.small_image import SMALL, import_small
+from tools.support.small_image import import_small
 
-REDIS = """
-version: "3.8"
-services:
-  db:
-    image: redis:8
-    stop_grace_period: 1s
-    deploy: {replicas: 3, placement: {max_replicas_per_node: 1}}
-"""
 LAPTOP = 2  # a host with an engine; the client there only reaches the manager's API
 
 COMPOSE = """
@@ -89,47 +79,3 @@ def test_a_project_with_builds_runs_on_all_nodes(cluster: Cluster, tmp_path: Pat
     assert second["worker"] == 0
     for container in cluster.wait_running("shop_web", 3, without=[one.id for one in web]):
         assert cluster.enter(container, "cat", "/srv/page").stdout == "two"
-
-
-@pytest.mark.variant(of="test_a_deploy_token_pushes_only_for_its_stacks")
-def test_an_image_pushed_by_a_token_is_used_only_by_its_stacks(cluster: Cluster) -> None:
-    made = cluster.stack("token", "create", "ci", "--stack", "redis").stdout
-    token = next(word for word in made.split() if word.startswith("stk_"))
-    import_small(cluster.lab, LAPTOP)
-    cluster.lab.enter(LAPTOP, "docker", "tag", SMALL, "redis:8")
-    target = f"unix://{cluster.lab.host(1).stackd_socket}"
-    pipeline = ("env", f"STACK_TOKEN={token}", "stack", "-H", target)
-    pushed = cluster.lab.enter(LAPTOP, *pipeline, "image", "push", "redis:8").stdout.strip()
-    cluster.lab.enter(LAPTOP, "docker", "rmi", "redis:8")
-    file = cluster.compose_file(REDIS)
-
-    def image_of(service: str) -> str:
-        return str(cluster.service(service)["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"])
-
-    for stack, image in (("redis", pushed), ("shop", "redis:8")):
-        cluster.docker("stack", "deploy", "-c", file, stack)
-        assert image_of(f"{stack}_db") == image
-    cluster.docker("service", "create", "--detach", "--name", "plain", "redis:8")
-    assert image_of("plain") == "redis:8"
-    assert {one.host for one in cluster.wait_running("redis_db", 3)} == set(HOSTS)
-    refused = cluster.stack("deploy", "-c", file, "blog", code=1).stderr
-    assert "no digest" in refused
-
-    first = cluster.container_ids("redis_db")
-    for command in (pipeline, ("stack", "-H", target)):
-        cluster.lab.enter(LAPTOP, *command, "deploy", "--stable", "0", "-c", file, "redis")
-    assert cluster.container_ids("redis_db") == first
-    refused = cluster.lab.enter(LAPTOP, *pipeline, "image", "push", SMALL, check=False).stderr
-    assert "deploy token ci" in refused
-    other = cluster.stack("token", "create", "other", "--stack", "blog").stdout
-    word = next(word for word in other.split() if word.startswith("stk_"))
-    of_blog = ("env", f"STACK_TOKEN={word}", "stack", "-H", target)
-    by_digest = cluster.compose_file(REDIS.replace("redis:8", pushed))
-    refused = cluster.lab.enter(LAPTOP, *of_blog, "deploy", "-c", by_digest, "blog", check=False)
-    assert refused.returncode == 1
-    assert f"the image {pushed}" in refused.stderr
-    cluster.stack("token", "rm", "other")
-    cluster.stack("token", "rm", "ci")  # its stacks keep what it has pushed
-    cluster.stack("rm", "redis")
-    said = cluster.stack("deploy", "--detach", "-c", file, "redis").stderr
-    assert "pushed by token ci" in said

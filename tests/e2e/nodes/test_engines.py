@@ -39,7 +39,7 @@ def cluster(mixed: Cluster) -> Iterator[Cluster]:
     wait_for("the containers to go", lambda: not mixed.containers(all_states=True))
 
 
-@pytest.mark.variant(of="test_tasks_of_a_worker_whose_engine_was_killed_are_replaced")
+@pytest.mark.variant(of="test_a_container_that_survives_its_engine_stays_running")
 def test_containers_survive_an_engine_upgrade_with_live_restore(cluster: Cluster) -> None:
     web = {"image": "stackyard/hello:1", "ports": ["8080:8080"], "deploy": {"mode": "global"}}
     cluster.deploy("shop", {"web": web})

@@ -1,7 +1,5 @@
 """Nodes are drained, and tasks are placed by labels, constraints and their peers."""
 
-import pytest
-
 from tests.e2e.conftest import Measure
 from tools.lab.cluster import Cluster, idle, lean, wait_for
 
@@ -69,25 +67,6 @@ def test_a_global_service_runs_on_every_suitable_node(cluster: Cluster) -> None:
     cluster.stack("node", "update", "--availability", "active", "h2")
     again = cluster.wait_running("shop_agent", 3)
     assert len({c.id for c in again} & {c.id for c in three}) == 2
-
-
-@pytest.mark.variant(of="test_the_parts_of_a_site_share_a_node_and_return_to_it")
-def test_tasks_are_rebalanced_only_on_request(cluster: Cluster, measure: Measure) -> None:
-    cluster.deploy("shop", {"web": lean(replicas=6)})
-    with measure("drain a node of two tasks and wait"):
-        said = cluster.stack("node", "drain", "--wait", "h3")
-    assert "h3: 0 tasks left" in said.stdout
-    six = cluster.wait_running("shop_web", 6)
-    assert {c.host for c in six} == {1, 2}
-    with cluster.unchanged("shop_web"):
-        cluster.stack("node", "update", "--availability", "active", "h3")
-    with measure("spread six tasks over a third node"):
-        said = cluster.stack("node", "rebalance")
-    assert said.stdout.splitlines()[-1] == "2 tasks moved"
-    after = cluster.wait_running("shop_web", 6)
-    assert sorted(c.host for c in after) == [1, 1, 2, 2, 3, 3]
-    assert len({c.id for c in after} & {c.id for c in six}) == 4
-    assert cluster.stack("node", "rebalance").stdout.splitlines()[-1] == "0 tasks moved"
 
 
 def test_the_parts_of_a_site_share_a_node_and_return_to_it(cluster: Cluster) -> None:

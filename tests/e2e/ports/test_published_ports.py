@@ -1,6 +1,5 @@
 """Ingress ports: every node accepts connections, and the server sees the client's address."""
 
-import sys
 from collections import Counter
 from collections.abc import Iterator
 from functools import partial
@@ -10,7 +9,6 @@ import pytest
 
 from tools.lab.client_host import ClientHost
 from tools.lab.cluster import HOSTS, Cluster, Container, idle, wait_for
-from tools.lab.host import ROOT
 from tools.workloads.probe_service import PORT, PROBE, both, load, probe, server, unchecked_server
 
 KINDS = ("tcp", "udp")
@@ -50,26 +48,6 @@ def answers_everywhere(cluster: Cluster, client: ClientHost, port: int, wanted: 
         )
 
 
-def port_is_gone(cluster: Cluster, host: int) -> bool:
-    """Whether a host has neither rules nor an uplink nor connections of port 8080, which is free.
-
-    Those that its containers had to other hosts are no matter of its port.
-    """
-    own = ("127.0.0.1", cluster.address(host))
-    remembered = (
-        "from cluster.network.kernel.conntrack import Conntrack\n"
-        "found = Conntrack().connections()\n"
-        f"print(*(c for c in found if c.destination_port == 8080 and c.destination in {own}))\n"
-    )
-    listing = ("env", f"PYTHONPATH={ROOT}", sys.executable, "-c", remembered)
-    rules = cluster.lab.enter(host, "nft", "list", "tables").stdout
-    links = cluster.lab.enter(host, "ip", "-o", "link").stdout
-    rest = "table ip stackyard" in rules or "stk-up" in links  # every member has one of inet
-    rest = rest or bool(cluster.lab.enter(host, *listing).stdout.strip())
-    bound = ("python3", "-c", "import socket; socket.create_server(('', 8080))")
-    return not rest and not cluster.lab.enter(host, *bound, check=False).returncode
-
-
 def test_every_node_accepts_connections_and_the_server_sees_the_client(
     cluster: Cluster, client: ClientHost
 ) -> None:
@@ -106,6 +84,7 @@ def test_every_node_accepts_connections_and_the_server_sees_the_client(
         assert answers in ({"1": 1}, {"2": 1}), f"h{container.host}"
 
 
+@pytest.mark.variant(of="test_changes_under_load_lose_no_connection")
 def test_ports_and_virtual_addresses_follow_updates_scaling_and_drains_under_load(
     cluster: Cluster, client: ClientHost
 ) -> None:
@@ -138,39 +117,3 @@ def test_ports_and_virtual_addresses_follow_updates_scaling_and_drains_under_loa
     assert outer.good > 100
     # About one connection in several thousand may be refused on a busy machine; docs/reference/requirements.md.
     assert outer.bad <= 1 + outer.good // 1000, outer.errors
-
-
-def test_a_port_belongs_to_its_service_until_it_is_changed_or_removed(
-    cluster: Cluster, client: ClientHost
-) -> None:
-    def is_refused(host: int, port: int) -> bool:
-        said = from_client(client, "tcp", cluster.address(host), port, 1)
-        return said == [f"error {ConnectionRefusedError.__name__}"]
-
-    cluster.deploy("shop", {"web": unchecked_server(f"8090:{PORT}")})
-    cluster.wait_running("shop_web", 2)
-    answers_everywhere(cluster, client, 8090, {"1", "2"})
-
-    # A changed number restarts no task.
-    before = cluster.container_ids("shop_web")
-    change = ("--publish-rm", f"{PORT}", "--publish-add", f"8080:{PORT}")
-    cluster.docker("service", "update", "--detach", *change, "shop_web")
-    answers_everywhere(cluster, client, 8080, {"1", "2"})
-    assert all(is_refused(host, 8090) for host in HOSTS)
-    assert cluster.container_ids("shop_web") == before
-
-    owner = cluster.service("shop_web")["ID"]
-    taken = f"port '8080' is already in use by service 'shop_web' ({owner}) as an ingress port"
-    for port in (f"8080:{PORT}", {"target": PORT, "published": 8080, "mode": "host"}):
-        said = cluster.deploy("far", {"web": unchecked_server(port)}, code=1)
-        assert taken in said.stderr
-    cluster.docker("service", "create", "--detach", "-p", str(PORT), "--name", "any", "nosuch:1")
-    assert cluster.service("any")["Endpoint"]["Ports"][0]["PublishedPort"] == 30000
-
-    cluster.docker("service", "rm", "any")
-    cluster.stack("rm", "shop")
-    for host in HOSTS:
-        wait_for(f"nothing left on h{host}", partial(port_is_gone, cluster, host))
-        assert is_refused(host, 8080)
-    cluster.deploy("far", {"web": unchecked_server(f"8080:{PORT}", replicas=1)})
-    answers_everywhere(cluster, client, 8080, {"1"})

@@ -58,19 +58,19 @@ def test_files_have_owner_and_mode_and_are_only_on_nodes_that_need_them(
     )
     assert shown == "7 8 400\n0 0 444\n"
     assert [len(_mounts(with_files, host)) for host in HOSTS] == [0, 1, 0]
+    assert_on_no_disk(with_files)
     with_files.docker("service", "rm", "web")
     wait_for("the files to go", lambda: not _mounts(with_files, 2))
 
 
-def test_no_secret_is_on_any_disk(with_files: Cluster) -> None:
-    _create(with_files, 2)
+def assert_on_no_disk(cluster: Cluster) -> None:
     encoded = base64.b64encode(CANARY.encode())
     for host in HOSTS:
-        directory = with_files.lab.host(host).directory
+        directory = cluster.lab.host(host).directory
         assert (directory / "stackd").is_dir()
         assert files_with(directory, CANARY.encode(), encoded) == []
     # what lies there in clear, as the certificate does, is found
-    assert files_with(with_files.lab.host(2).directory / "stackd", b"BEGIN CERTIFICATE")
+    assert files_with(cluster.lab.host(2).directory / "stackd", b"BEGIN CERTIFICATE")
 
 
 def test_containers_keep_their_files_when_stackd_restarts(

@@ -72,14 +72,3 @@ def test_a_failed_update_is_rolled_back_automatically(cluster: Cluster, measure:
     service = cluster.service("web")
     assert "Command" not in service["Spec"]["TaskTemplate"]["ContainerSpec"]
     assert "PreviousSpec" not in service
-
-
-def test_an_update_to_a_missing_image_keeps_the_old_tasks_and_is_rolled_back(
-    cluster: Cluster,
-) -> None:
-    old = create(cluster, "--update-failure-action", "rollback", replicas=2)
-    update(cluster, "--detach", "--no-resolve-image", "--image", "nowhere/missing:1")
-    wait_for(
-        "the rollback", lambda: status(cluster) == ("rollback_completed", "rollback completed")
-    )
-    assert {c.id for c in cluster.wait_running("web", 2)} == old

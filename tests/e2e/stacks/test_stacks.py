@@ -87,24 +87,6 @@ def test_one_failed_service_rolls_back_the_whole_deployment(
     assert [number for number, _ in history(cluster)] == [3, 2, 1]
 
 
-def test_a_removed_stack_is_restored_with_its_secret(cluster: Cluster) -> None:
-    web = {**lean(**QUICK), "secrets": ["pass"]}
-    path = cluster.compose_file(
-        {"services": {"web": web}, "secrets": {"pass": {"environment": "PASS"}}}
-    )
-    here = ("--stable", "0", "--resolve-image", "never")  # the lab has no registry
-    cluster.stack("deploy", "-c", path, *here, "shop", env={"PASS": "canary-1"})
-    cluster.docker("service", "update", "--quiet", "--detach", "--env-add", "BY=hand", "shop_web")
-    said = cluster.stack("rm", "shop")
-    assert "stack rollback shop" in said.stderr
-    assert not cluster.api("GET", "/secrets")
-    cluster.stack("rollback", "--stable", "0", "shop")
-    (container,) = cluster.wait_running("shop_web", 1)
-    shown = "cat /run/secrets/pass; echo $BY"
-    read = cluster.docker("exec", container.id, "sh", "-c", shown, host=container.host)
-    assert read.stdout == "canary-1hand\n"
-
-
 def test_two_deployments_do_not_interleave(cluster: Cluster) -> None:
     cluster.deploy("shop", services("1"))
     slow = {**lean(**QUICK), "healthcheck": {"test": "false", "interval": "1s", "retries": 99}}

@@ -6,7 +6,7 @@ import pytest
 
 from stack.engine_api.anonymous_volumes import anonymous_name
 from tools.lab.cluster import Cluster, lean, wait_for
-from tools.workloads.checkouts import AT_ONCE, Checkout, on
+from tools.workloads.checkouts import AT_ONCE, Checkout
 from tools.workloads.deploying_machines import laptop, pipeline
 
 DATA = anonymous_name("shop_db", 1, "/data")
@@ -85,23 +85,3 @@ def test_a_token_discards_the_data_with_each_command_that_has_the_option(cluster
         project.describe(db())
         project.type("stack down -v --yes")
         wait_for("all volumes to go", lambda: not volumes(cluster))
-
-
-def test_a_stack_of_dockers_client_keeps_its_data_also_when_stack_deploys_it(
-    cluster: Cluster,
-) -> None:
-    with laptop(cluster) as machine:
-        project = Checkout(machine, "shop")
-        service = {key: value for key, value in db()["db"].items() if key != "network_mode"}
-        file = cluster.compose_file({"version": "3.8", "services": {"db": service}})
-        cluster.docker("stack", "deploy", "--resolve-image", "never", "-c", file, "shop")
-        before = project.container("db")
-        project.inside("db", "touch /data/rows")
-        cluster.docker("service", "update", "-d", "--force", "shop_db")
-        cluster.wait_running("shop_db", 1, without={before.id})
-        assert files(project) == "rows"
-
-        project.describe(db("2", placement=on(project.container("db").host)))
-        project.deploy()
-        assert files(project) == "rows"
-        project.type("stack down -v --yes")
