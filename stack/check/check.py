@@ -1,7 +1,8 @@
 """Checks a project for problems on several nodes: ``stack check``.
 
 It combines the rules of `stack.check.rules`, which look at the merged tree, with the errors and
-warnings of the loader and with violations of the Compose Specification's schema.
+warnings of the loader and with violations of the Compose Specification's schema. Each finding asks
+the user for something: what only describes a deployment is left to ``stack diff``.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -32,6 +33,7 @@ from stack.compose.yaml_reader import read_yaml
 from stack.engine_api.wording import abridged
 from stack.errors import ComposeError, ProjectTooLarge, UsageError
 from stack.project_files.layout import Note
+from stack.project_files.uses import Use, uses_in
 from stack.translate.stack_spec import stack_spec
 
 _OF_PATHS = ("bind-absolute", "volume-device")
@@ -76,10 +78,11 @@ def check(
         findings.append(refusal)
     else:
         findings += map(rules.of_notice, loaded.notices)
+        uses = list(uses_in(loaded.compose))
         loaded, notes = decide_paths(loaded)
-        decided = {note.key for note in notes}
+        decided = {note.key for note in notes} | _keys_of_converted(uses, loaded)
         findings = [one for one in findings if one.rule not in _OF_PATHS or one.path not in decided]
-        findings += map(_of_note, notes)
+        findings += (_of_note(note) for note in notes if note.level != "note" or note.instead)
         findings += _of_translation(loaded, project, tuple(findings))
     findings += _of_specification(source, refusal)
     if tree is not None:
@@ -113,6 +116,17 @@ def merged_tree(source: Source, stack: str) -> Mapping | None:
             budget.spend_on_merged(merged, tree.mark)
     assert merged is None or isinstance(merged, Mapping)
     return merged
+
+
+def _keys_of_converted(uses: Iterable[Use], laid_out: Loaded) -> set[str]:
+    """Return the keys of those mounted paths that have not remained bind mounts."""
+    bound = {
+        (service.name, mount.target)
+        for service in laid_out.compose.services
+        for mount in service.mounts
+        if mount.type == "bind"
+    }
+    return {use.path.key for use in uses if (use.service.name, use.mount.target) not in bound}
 
 
 def _of_note(note: Note) -> Finding:

@@ -6,9 +6,13 @@ from stack.check.mounted_settings import settings_on_disk
 from stack.check.project import Project, ReadSettings, ServicePart
 from stack.check.rules import RULES
 from stack.compose.source import read_from_disk
+from stack.engine_api.wording import name_some
 from stack.translate.object_names import scoped
 from stack.translate.stack_spec import StackSpec
 lazy from stack.check.kept_storage import kept_storage  # which takes time to load
+
+_MAX_NAMED_PLACES = 5
+"""A warning stays readable with so many further places; ``stack check`` lists all."""
 
 
 def deploy_warnings(
@@ -34,14 +38,15 @@ def deploy_warnings(
         findings += kept_storage(project, wanted)
     services = _changed_services(project, wanted, changed)
     for rule_id, rule in rules.items():
-        places = tuple(f"services.{one.name}." for one in services if rule.is_in_deploy(one))
+        prefixes = tuple(f"services.{one.name}." for one in services if rule.is_in_deploy(one))
         found = [
-            one for one in findings if one.rule == rule_id and f"{one.path}.".startswith(places)
+            one for one in findings if one.rule == rule_id and f"{one.path}.".startswith(prefixes)
         ]
         if not found:
             continue
         first, *others = found
-        more = f", and {len(others)} more that `stack check` lists" if others else ""
+        places = (f"{one.path} ({one.mark.seen_from(first.mark)})" for one in others)
+        more = f", also for {name_some(places, _MAX_NAMED_PLACES)}" if others else ""
         problem = f"{first.mark}: {first.path}: {first.message}"
         yield f"{problem}. Instead: {first.instead} ({rule_id}{more})"
 

@@ -20,7 +20,7 @@ from stack.engine_api.durations import duration_ns
 from stack.engine_api.rollout_rules import FIRST_START_S
 from stack.errors import ComposeError
 
-_SHORT_START_S: Final = 60  # what a database may need to create or recover its files
+_SHORT_START_S: Final = 60  # what a program may need to migrate, or to recover its files
 _DEFAULT_INTERVAL_S: Final = 30  # these two are the engine's
 _DEFAULT_RETRIES: Final = 3
 _OWN_HOST: Final = re.compile(r"LOCALHOST|127\.0\.0\.1|0\.0\.0\.0|\[::1\]")
@@ -42,39 +42,8 @@ def _healthcheck(project: Project) -> Found:
             project, project.build_of(service)
         )
         if service.has("ports") and not is_checked:
-            text = (
-                f"{service.name} has no healthcheck: unless the image has one, a task counts "
-                "as running as soon as its container has started and the port of any domain is open"
-            )
+            text = "no healthcheck: unless the image has one, an update may go on too early"
             yield service.place, text
-
-
-@RULES.add(
-    "healthcheck-replaces",
-    Severity.NOTE,
-    "Health check without a start period",
-    "A deployment fails if a new container turns unhealthy, whereas docker compose ignores that. "
-    f"Failures count from the start, but a container with a volume gets {FIRST_START_S // 60} "
-    "minutes to pass its first check.",
-    "set healthcheck.start_period to the longest time that a start may take",
-)
-def _replaces(project: Project) -> Found:
-    found = [one for one in project.services if _lacks_start_period(project, one)]
-    if found:  # one note says it for all
-        names = " or ".join(service.name for service in found)
-        text = f"a deployment fails if {names} starts more slowly than its health check allows"
-        first = found[0]
-        key = next(filter(first.has, ("healthcheck", "build")), "image")
-        yield first.at(key), text
-
-
-def _lacks_start_period(project: Project, service: ServicePart) -> bool:
-    check = service.below("healthcheck")
-    test = [text for text, _ in check.texts("test")]
-    if check.has("start_period") or check.is_true("disable") or test == ["NONE"]:
-        return False
-    inherited = _dockerfile_check(project, project.build_of(service))
-    return bool(test or inherited) and "--START-PERIOD" not in inherited
 
 
 @RULES.add_for_services(
@@ -97,9 +66,10 @@ def _start_interval(service: ServicePart) -> FoundInService:
 @RULES.add_for_services(
     "healthcheck-start",
     Severity.NOTE,
-    "Database with little time to start",
-    "A deployment fails if a database's first start or recovery takes longer than its checks "
-    "allow. A container with data keeps running, but the rollback of --atomic interrupts it.",
+    "Health check with little time to start",
+    "A deployment fails if a start takes longer than the check allows, whereas docker compose "
+    f"ignores that. Without a start period, a container with a volume gets {FIRST_START_S // 60} "
+    "minutes to pass its first check.",
     "set healthcheck.start_period: 5m, which ends with the first check that passes",
 )
 def _short_start(service: ServicePart) -> FoundInService:
@@ -113,8 +83,10 @@ def _short_start(service: ServicePart) -> FoundInService:
     retries = check.number("retries") or _DEFAULT_RETRIES
     interval_s = _seconds(check, "interval") or _DEFAULT_INTERVAL_S
     limit_s = _seconds(check, "start_period") + retries * interval_s
-    if limit_s < _SHORT_START_S and service.is_database:
-        text = f"a deployment fails if {service.name} is not healthy after about {limit_s:g} s"
+    # A start period shows that the user knows the start, but a database's recovery takes longer.
+    is_chosen = check.has("start_period") and not service.is_database
+    if limit_s < _SHORT_START_S and not is_chosen:
+        text = f"a deployment fails if it is not healthy after about {limit_s:g} s"
         if not _seconds(check, "start_period"):
             text += ", unless its image declares a volume"
         yield "healthcheck", text
@@ -139,7 +111,7 @@ def _inherited(project: Project) -> Found:
     for worker, server in _workers_of_servers(project):
         if not _inherits_server_check(project, worker):
             text = (
-                f"{worker.name} runs another program in the image of {server.name}: if the "
+                f"it runs another program in the image of {server.name}: if the "
                 "HEALTHCHECK of the image asks the server, its deployment fails"
             )
             yield worker.at("command" if worker.has("command") else "entrypoint"), text
@@ -158,7 +130,7 @@ def _worker(project: Project) -> Found:
     for worker, server in _workers_of_servers(project):
         if _inherits_server_check(project, worker):
             text = (
-                f"{worker.name} has the HEALTHCHECK of the image of {server.name}, which asks a "
+                f"it has the HEALTHCHECK of the image of {server.name}, which asks a "
                 "server: unless its command answers that, its deployment fails"
             )
             yield worker.at("command" if worker.has("command") else "entrypoint"), text

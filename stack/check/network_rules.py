@@ -108,19 +108,19 @@ def _port_update(service: ServicePart) -> FoundInService:
 @RULES.add_for_services(
     "port-loopback",
     Severity.NOTE,
-    "Port on a loopback address",
-    "In host mode clients must run on the node of the task, in ingress mode on any node of the "
-    "cluster.",
-    "keep it if its clients run there, as services reach each other by name without it; for other "
-    "clients remove the address, and limit the port with x-allow",
+    "Host port on a loopback address",
+    "With mode: host, only programs on the node of the task reach the port, whichever that is.",
+    "remove mode: host, so that every node has the port, or keep the service on the node of its "
+    "clients with deploy.placement.constraints",
 )
 def _port_loopback(service: ServicePart) -> FoundInService:
+    if service.is_pinned or service.is_global:
+        return
     for port in service.items("ports"):
-        if any(one.startswith(_LOOPBACK) for one in service.addresses_of(port) or ()):
-            nodes = f"the node that runs {service.name}"
-            if port.text("mode") != "host":
-                nodes = "the nodes of the cluster"
-            yield port.place, f"port {port.text('published')} can only be reached from {nodes}"
+        is_local = any(one.startswith(_LOOPBACK) for one in service.addresses_of(port) or ())
+        if is_local and port.text("mode") == "host":
+            text = f"port {port.text('published')} can only be reached from the node of the task"
+            yield port.place, text
 
 
 @RULES.add_for_services(
@@ -262,19 +262,6 @@ def _static_address(service: ServicePart) -> FoundInService:
 
 
 @RULES.add_for_services(
-    "links",
-    Severity.NOTE,
-    "links",
-    "A link becomes a network alias of the linked service, for all services of its networks.",
-    "remove links; for another name use networks: {default: {aliases: [NAME]}} in the linked "
-    "service",
-)
-def _links(service: ServicePart) -> FoundInService:
-    if service.has("links"):
-        yield "links", "links become names for all services of the networks"
-
-
-@RULES.add_for_services(
     "other-containers",
     Severity.ERROR,
     "Containers on this machine",
@@ -285,21 +272,3 @@ def _external_links(service: ServicePart) -> FoundInService:
     for key in ("external_links", "volumes_from"):
         if service.has(key):
             yield key, f"{key} refers to containers on this machine"
-
-
-@RULES.add_for_services(
-    "container-name",
-    Severity.NOTE,
-    "container_name",
-    "A service may have many tasks over time, each with its own container.",
-    "nothing, unless a script or a program with the Docker socket names the container: stack exec "
-    "and stack logs take the service",
-)
-def _container_name(service: ServicePart) -> FoundInService:
-    is_one = service.replicas <= 1 and service.deploy.text("mode") in {"", "replicated"}
-    if service.has("container_name") and is_one:  # otherwise it is not applied, with a warning
-        text = (
-            f"containers are named after their task; {service.text('container_name')} "
-            "becomes a network alias of the service while it has one task"
-        )
-        yield "container_name", text

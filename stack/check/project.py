@@ -104,13 +104,6 @@ class ServicePart(Section):
         self.name = name
         self.deploy = self.below("deploy")
         self.port_limit: PortLimit | None = None  # of its networks, which the project knows
-        self._mounts: dict[str, Section] = {}
-        for mount in self.items("volumes"):
-            self._mounts.setdefault(mount.text("target"), mount)
-
-    def mount_at(self, target: str) -> Section | None:
-        """The first mount with this target; None if there is none."""
-        return self._mounts.get(target)
 
     @property
     def is_database(self) -> bool:

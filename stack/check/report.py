@@ -2,8 +2,8 @@
 
 import json
 import re
-from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 import msgspec
@@ -17,15 +17,39 @@ _SCHEMA = (
 
 
 def text_report(findings: Sequence[Finding]) -> str:
-    """Format each finding as a paragraph: place, severity and rule, message, suggested fix."""
+    """Format a paragraph for each rule and severity, at the place of its first finding.
+
+    A paragraph has each message once, after all its places, and each suggested fix once.
+    """
     lines = []
-    for finding in findings:
-        path = f"{finding.path}: " if finding.path else ""
-        lines.append(f"{finding.mark}: {finding.severity.value} [{finding.rule}]")
-        lines.append(f"    {path}{finding.message}")
-        lines.append(f"    instead: {finding.instead}")
+    for alike in _grouped(findings, lambda one: (one.rule, one.severity)):
+        first = alike[0]
+        lines.append(f"{first.mark}: {first.severity.value} [{first.rule}]")
+        for with_same_fix in _grouped(alike, lambda one: one.instead):
+            for same in _grouped(with_same_fix, lambda one: one.message):
+                places = ", ".join(filter(None, (_place(one, alike) for one in same)))
+                lines.append(
+                    f"    {places}: {same[0].message}" if places else f"    {same[0].message}"
+                )
+            lines.append(f"    instead: {with_same_fix[0].instead}")
     lines.append(summary(findings))
     return "\n".join(lines)
+
+
+def _grouped(findings: Iterable[Finding], key: Callable[[Finding], object]) -> list[list[Finding]]:
+    """Return the findings with equal keys, in the order of the first of each group."""
+    groups: dict[object, list[Finding]] = defaultdict(list)
+    for finding in findings:
+        groups[key(finding)].append(finding)
+    return list(groups.values())
+
+
+def _place(finding: Finding, paragraph: Sequence[Finding]) -> str:
+    """Return the key of a finding, with its line unless it is alone in its paragraph."""
+    if len(paragraph) == 1 or not finding.mark.file:
+        return finding.path
+    line = finding.mark.seen_from(paragraph[0].mark)
+    return f"{finding.path} ({line})" if finding.path else line
 
 
 def summary(findings: Iterable[Finding]) -> str:

@@ -14,7 +14,7 @@ class Severity(Enum):
 
     ERROR = "error"  # the stack cannot be deployed, or does not work as on one machine
     WARNING = "warning"  # it works differently, or not on every cluster
-    NOTE = "note"  # for information
+    NOTE = "note"  # it may need a change, which the files cannot prove
 
 
 class Finding(msgspec.Struct, frozen=True):

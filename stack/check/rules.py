@@ -66,13 +66,22 @@ RULES = (
 _RETIRED = frozenset(
     {
         "backup-before-deploy",
+        "build",
+        "build-only",
+        "container-name",
+        "depends-on-condition",
+        "healthcheck-replaces",
+        "links",
+        "start-order",
+        "storage-group",
+        "storage-stays",
         "volume-anonymous",
         "volume-external",
         "volume-moves",
         "volume-replicas",
     }
 )
-"""The IDs of rules that the guard or a default has replaced, which pipelines may still ignore."""
+"""The IDs of rules that no longer exist, which pipelines may still ignore."""
 
 _MARK = re.compile(r":(\d+)(?::(\d+))?: ")
 _STEP = re.compile(r"\[(\d+)\]|([^.\[\]]+)")
@@ -108,7 +117,7 @@ def of_loader(rule: Rule, text: str, files: Iterable[str]) -> Finding:
 
 
 def of_notice(notice: Notice) -> Finding:
-    """Make a finding of a warning of the loader; a harmless one is for information."""
+    """Make a finding of a warning of the loader; a harmless one is a note."""
     finding = of_loader(NOT_APPLIED, notice.text, ())
     severity = Severity.NOTE if notice.harmless else finding.severity
     return msgspec.structs.replace(finding, mark=notice.mark, severity=severity)

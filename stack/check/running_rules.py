@@ -1,4 +1,4 @@
-"""Defines the rules of ``stack check`` about images, placement and start order."""
+"""Defines the rules of ``stack check`` about images, restarts and placement."""
 
 from collections.abc import Iterator
 
@@ -9,30 +9,6 @@ from stack.compose.normalise import with_image_names
 from stack.compose.tree import EMPTY
 
 RULES = RuleTable()
-
-
-@RULES.add_for_services(
-    "build-only",
-    Severity.NOTE,
-    "build without image",
-    "A deployment builds the image if the cluster has none. The managers keep it for all nodes.",
-    "deploy with --build whenever the source code changes",
-)
-def _build_only(service: ServicePart) -> FoundInService:
-    if service.has("build") and not service.has("image"):
-        yield "build", "`stack deploy` builds this image once, and again only with --build"
-
-
-@RULES.add_for_services(
-    "build",
-    Severity.NOTE,
-    "build with image",
-    "A deployment builds the image if neither the cluster nor its registry has it.",
-    "to rebuild the image from the current sources, deploy with --build",
-)
-def _build(service: ServicePart) -> FoundInService:
-    if service.has("build") and service.has("image"):
-        yield "build", f"{service.text('image')} is built only if it is missing, or with --build"
 
 
 @RULES.add(
@@ -53,17 +29,21 @@ def _build_conflict(project: Project) -> Found:
     "image-latest",
     Severity.NOTE,
     "Image without a version",
-    "Each deployment pulls what the tag refers to at that time, even if the file is unchanged.",
+    "Each deployment pulls what the tag refers to at that time, even if the file is unchanged. "
+    "A database keeps its image, but only within its stack.",
     "add a version tag, such as postgres:17.2",
 )
 def _image_latest(project: Project) -> Found:
     for service in project.services:
         image = service.text("image")
         tag = image.rsplit("/", 1)[-1].partition(":")[2]
-        is_built = project.build_of(service).node is not EMPTY  # the rule `build` covers it
-        if image and "@" not in image and tag in {"", "latest"} and not is_built:
-            text = f"{image} has no version tag: the next deployment may pull a different version"
-            yield service.at("image"), text
+        is_built = project.build_of(service).node is not EMPTY
+        if not image or "@" in image or tag not in {"", "latest"} or is_built:
+            continue
+        effect = "the next deployment may pull a different version"
+        if service.is_database:  # deployments keep the image with which it has served
+            effect = "a new stack may get a version that cannot read the backups of this one"
+        yield service.at("image"), f"{image} has no version tag: {effect}"
 
 
 @RULES.add_for_services(
@@ -81,69 +61,16 @@ def _pull_policy(service: ServicePart) -> FoundInService:
         yield "pull_policy", "the image must be loaded on every node manually"
 
 
-@RULES.add(
-    "depends-on-condition",
-    Severity.NOTE,
-    "depends_on with a condition",
-    "The managers delay the first tasks of a new or changed service until the condition is "
-    "met. After a node failure, tasks start in any order.",
-    "let the program retry, or exit: its task is replaced",
-)
-def _depends_on(project: Project) -> Found:
-    waits = [
-        (service.name, dependency.place)
-        for service in project.services
-        for _, dependency in service.below("depends_on").children()
-        if dependency.text("condition") not in {"", "service_started"}
-    ]
-    if waits:
-        names = ", ".join(dict.fromkeys(name for name, _ in waits))
-        text = (
-            f"the conditions of {names} hold for deployments, but not when tasks are replaced "
-            "after a failure"
-        )
-        yield waits[0][1], text
-
-
 @RULES.add_for_services(
-    "start-order",
-    Severity.NOTE,
-    "depends_on",
-    "A task that has started may not be ready yet.",
-    "use condition: service_healthy, or let the program retry",
-)
-def _start_order(service: ServicePart) -> FoundInService:
-    names = [
-        name
-        for name, dependency in service.below("depends_on").children()
-        if dependency.text("condition") in {"", "service_started"}
-    ]
-    if names:
-        text = f"{service.name} waits until {', '.join(names)} has started, not until it is ready"
-        yield "depends_on", text
-
-
-@RULES.add(
     "restart",
     Severity.NOTE,
-    "restart",
-    "A cluster does not restart containers, it replaces tasks.",
-    "use deploy.restart_policy: {condition: none | on-failure | any}",
+    "Two restart policies",
+    "deploy.restart_policy overrides restart.",
+    "remove one of the two",
 )
-def _restart(project: Project) -> Found:
-    always = []
-    for service in project.services:
-        if service.has("restart") and service.deploy.has("restart_policy"):
-            yield service.at("restart"), "no effect: deploy.restart_policy overrides it"
-        elif service.text("restart") == "unless-stopped":
-            always.append(service)
-        elif service.text("restart") in {"no", "false"} and service.replicas:
-            text = "tasks that exit are not replaced, but tasks on failed nodes are"
-            yield service.at("restart"), text
-    if always:
-        names = ", ".join(service.name for service in always)
-        text = f"treated as always for {names}: tasks cannot be stopped, only scaled down"
-        yield always[0].at("restart"), text
+def _restart(service: ServicePart) -> FoundInService:
+    if service.has("restart") and service.deploy.has("restart_policy"):
+        yield "restart", "no effect: deploy.restart_policy overrides it"
 
 
 @RULES.add_for_services(

@@ -38,8 +38,9 @@ BIND_RELATIVE = Rule(
     Severity.NOTE,
     "Mount from the project's directory",
     "Read-only paths are copied to the nodes. Writable paths become volumes, which follow the "
-    "project until a container writes to them. A path that cannot be copied is an error.",
-    "nothing needs to change; see docs/reference/project-files.md",
+    "project until a container writes to them. A path that cannot be copied is an error, and one "
+    "that arrives only in part a warning. stack diff tells what each path becomes.",
+    "see docs/reference/project-files.md",
 )
 RULES.append(BIND_RELATIVE)  # `stack.project_files` decides
 
@@ -137,13 +138,6 @@ def program_of(service: ServicePart) -> Program:
     )
 
 
-STORAGE_GROUP = Rule(
-    "storage-group",
-    Severity.NOTE,
-    "Services that must run on one node to share storage",
-    "Services that share a volume or a writable bind mount, even indirectly, run on one node.",
-    "nothing, if one node has room for them all; otherwise use a network file system",
-)
 STORAGE_APART = Rule(
     "storage-apart",
     Severity.WARNING,
@@ -153,16 +147,7 @@ STORAGE_APART = Rule(
     "give them constraints that one node satisfies, or use a network file system",
     in_deploy=True,
 )
-STORAGE_STAYS = Rule(
-    "storage-stays",
-    Severity.NOTE,
-    "Services that do not spread over the nodes",
-    "A service runs on the node that has its data. After a move from Compose, that is the old "
-    "server for all of them.",
-    'see "Why an application stays on one node" in docs/reference/volumes.md',
-)
-# `kept_storage` applies these.
-RULES += (STORAGE_GROUP, STORAGE_APART, STORAGE_STAYS)
+RULES.append(STORAGE_APART)  # `kept_storage` applies it
 
 
 @RULES.add(

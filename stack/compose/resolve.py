@@ -255,10 +255,7 @@ class _ProjectLoader:
             for section in EXTENDING:
                 extender = Extender(section, read_services, self._source.home, self._used)
                 tree = extender.extend_all(tree, file, directory)
-            if "version" in tree.entries:
-                mark = tree.entries["version"].key_mark
-                problem = "version: obsolete, ignored"
-                self.warn(Notice(mark, problem, harmless=True, in_deploy=False))
+            if "version" in tree.entries:  # obsolete
                 tree = tree.without("version")
             root = finish(merge_values(root, tree, ROOT, ""), ROOT, finished=root)
             self._used.spend_on_merged(root, document.mark)

@@ -28,6 +28,10 @@ class Mark(msgspec.Struct, frozen=True, gc=False):
     def __str__(self) -> str:
         return f"{self.file}:{self.line}" if self.line else self.file
 
+    def seen_from(self, named: Mark) -> str:
+        """Return it for a message that has `named` another place: within one file, as "line 7"."""
+        return f"line {self.line}" if self.line and self.file == named.file else str(self)
+
 
 class Notice(msgspec.Struct, frozen=True):
     """A warning; loading continues.

@@ -117,8 +117,4 @@ def cluster_driver(network: Reader, warn: Callable[[Notice], None]) -> str:
             text = f"{network.path}.driver_opts.{name}: {effect}: {why}"
             is_same = option == "name" or (option, entry.value.text) in _AS_IN_A_CLUSTER
             warn(Notice(entry.key_mark, text, in_deploy=not is_same))
-    if driver not in DEFAULT_DRIVERS:
-        return driver
-    text = f"{network.path}.driver: {driver} becomes overlay, so that the network spans all nodes"
-    warn(Notice(network.mark("driver"), text, harmless=True, in_deploy=False))
-    return ""
+    return "" if driver in DEFAULT_DRIVERS else driver

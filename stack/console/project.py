@@ -3,7 +3,8 @@
 `stack.compose.source` finds and reads the files, `stack.compose.loader` makes the model of them.
 """
 
-from collections.abc import Iterable
+import re
+from collections.abc import Iterable, Iterator
 
 import click
 import msgspec
@@ -21,6 +22,8 @@ lazy from stack.compose.loader import Loaded, load  # some commands here load no
 lazy from stack.compose.resolve import Options, resolve
 lazy from stack.console.preview import load_preview
 lazy from stack.deploy.secrets.known_secrets import project_secrets, variable_secrets
+
+_OF_SERVICE = r"(?s)services\.(?P<service>[\w-]+)(?P<rest>[.:].*)"
 
 _SET_VARIABLES = (
     "Nothing was deployed. Set each variable (on GitHub, under 'env:' in the workflow),"
@@ -132,7 +135,7 @@ def report(notices: Iterable[Notice | str], *, strict: bool) -> None:
             unset.append(one)
         elif isinstance(one, str) or one.in_deploy:
             shown.append(one)
-    print_warnings([*_in_one_line(unset), *shown])
+    print_warnings([*_in_one_line(unset), *_once_for_all_services(shown)])
     if refused:
         raise ComposeError("\n".join([*dict.fromkeys(refused), "aborted because of --strict"]))
 
@@ -144,3 +147,23 @@ def _in_one_line(unset: list[Notice]) -> list[Notice]:
         return unset[:1]
     text = f"variables {', '.join(names)} are not set, defaulting to empty strings"
     return [Notice(unset[0].mark, text)]
+
+
+def _once_for_all_services(warnings: list[Notice | str]) -> Iterator[str]:
+    """Merge the notices that differ only in their service into one, at the place of the first."""
+    first_of: dict[str, Notice] = {}  # by the text after the service's name
+    further: dict[Notice | str, list[str]] = {}  # the places that each printed warning adds
+    for warning in dict.fromkeys(warnings):
+        parts = re.fullmatch(_OF_SERVICE, warning.text) if isinstance(warning, Notice) else None
+        if parts is None or isinstance(warning, str):
+            further[warning] = []
+            continue
+        first = first_of.setdefault(parts["rest"], warning)
+        if first is warning:
+            further[warning] = []
+        elif not warning.mark.file:
+            further[first].append(parts["service"])
+        else:
+            further[first].append(f"{parts['service']} ({warning.mark.seen_from(first.mark)})")
+    for warning, places in further.items():
+        yield f"{warning}; the same for {', '.join(places)}" if places else str(warning)

@@ -78,7 +78,7 @@ def decide(layout: Layout) -> None:
         held_by = layout.data.get(layout.holder_of(use.local))
         if isinstance(held_by, OnHost):
             _check_bind(layout, use, held_by)
-    _say_what_travels(layout)
+    _say_outside_paths(layout)
 
 
 def _is_of_project(layout: Layout, use: Use) -> bool:
@@ -350,13 +350,8 @@ def _check_bind(layout: Layout, use: Use, held: OnHost) -> None:
             layout.created.add(local)
 
 
-def _say_what_travels(layout: Layout) -> None:
-    """Add notes on each service's read-only paths, and on new ones from outside the project."""
-    for service in layout.compose.services:
-        sent = [one for one in layout.uses if one.service is service and one.local in layout.sent]
-        if sent:
-            text = f"{service.name} gets {some(layout.shown(one.local) for one in sent)}"
-            layout.say("note", sent[0], f"{text} on any node, read-only", news=False)
+def _say_outside_paths(layout: Layout) -> None:
+    """Add a note on each new read-only path from outside the project."""
     for use in layout.uses:
         path = layout.relative(use.local)
         is_new = use.local in layout.sent and path not in layout.facts.sent

@@ -68,8 +68,8 @@ def check(  # noqa: PLR0913 (one for each option)
 
     Reports errors in the files, and settings that do not work as on one machine, with a suggested
     fix for each. Several FILEs are merged, as with -c. It needs no cluster and changes none. If the
-    project mounts relative paths and a cluster answers, it tells what they become in a deployment
-    from here. With --preview, it also reports what a preview of the project cannot have.
+    project mounts relative paths and a cluster answers, it checks them for a deployment from here.
+    With --preview, it also reports what a preview of the project cannot have.
     """
     check_ignored(ignored, "check")
     source = project.source(further_files=arguments)

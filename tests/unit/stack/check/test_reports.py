@@ -3,12 +3,15 @@ from pathlib import Path
 
 import jsonschema
 import pytest
+from msgspec.structs import replace
 
 from stack.check.check import check
 from stack.check.report import json_report, sarif_report, summary, text_report
+from stack.check.rule import Severity
 from stack.check.rules import RULES
 from stack.cli.main import run
 from stack.compose.source import Source, SourceFile
+from tests.unit.stack.check.checked_projects import look
 
 TEXT = """\
 services:
@@ -27,6 +30,45 @@ def test_the_text_report_names_place_rule_problem_and_fix() -> None:
     assert lines[2].startswith("    instead: use pull_policy: missing")
     assert lines[3] == "my file.yml:5: error [bind-relative]"
     assert lines[-1] == "1 error, 1 warning, 0 notes"
+
+
+def test_the_text_has_a_rule_once_with_all_its_places_and_json_has_each_finding() -> None:
+    first = """\
+        services:
+          web: {image: 'a:1', pull_policy: never}
+          db: {image: 'b:1', privileged: true, pid: host}
+          worker: {image: 'a:1', pull_policy: never}
+    """
+    found = look(first, "services: {beat: {image: 'a:1', pull_policy: never}}")
+    policy, access = found[:2]
+    places = (
+        "services.web.pull_policy (line 2), services.worker.pull_policy (line 4),"
+        " services.beat.pull_policy (b.yml:1)"
+    )
+    assert text_report(found).splitlines() == [
+        "a.yml:2: warning [pull-policy]",
+        f"    {places}: {policy.message}",
+        f"    instead: {policy.instead}",
+        "a.yml:3: warning [node-access]",
+        f"    services.db.privileged (line 3): {access.message}",
+        f"    services.db.pid (line 3): {found[2].message}",
+        f"    instead: {access.instead}",
+        "0 errors, 5 warnings, 0 notes",
+    ]
+    assert [one["line"] for one in json.loads(json_report(found))["findings"]] == [2, 3, 3, 4, 1]
+
+
+def test_the_text_keeps_severities_and_fixes_of_one_rule_apart() -> None:
+    error = FOUND[1]
+    other_fix = replace(error, path="services.db.volumes[0]", instead="another fix")
+    lines = text_report([error, replace(error, severity=Severity.NOTE), other_fix]).splitlines()
+    assert [line.split()[0] for line in lines[1:5]] == [
+        error.path,
+        "instead:",
+        other_fix.path,
+        "instead:",
+    ]
+    assert lines[4:6] == ["    instead: another fix", "my file.yml:5: note [bind-relative]"]
 
 
 def test_an_empty_report_is_valid_in_every_format() -> None:
@@ -177,8 +219,15 @@ def test_wrong_usage_has_exit_code_2(tmp_path: Path, capsys: pytest.CaptureFixtu
     assert "unknown rule 'nonsense'" in capsys.readouterr().err
 
 
-def test_a_rule_that_the_guard_has_replaced_may_still_be_ignored(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    "rule",
+    [
+        *("volume-external", "volume-anonymous", "build", "build-only", "container-name"),
+        *("depends-on-condition", "healthcheck-replaces", "links", "start-order"),
+        *("storage-group", "storage-stays"),
+    ],
+)
+def test_a_rule_that_no_longer_exists_may_still_be_ignored(tmp_path: Path, rule: str) -> None:
     file = tmp_path / "compose.yml"
     file.write_text("services: {web: {image: 'nginx:1'}}")
-    assert run(["check", "--ignore", "volume-external", str(file)]) == 0
-    assert run(["check", "--ignore", "volume-anonymous", str(file)]) == 0
+    assert run(["check", "--ignore", rule, str(file)]) == 0

@@ -20,10 +20,9 @@ PINNED = "deploy: {placement: {constraints: [node.labels.data == true]}}"
 ON_HOST = "ports: [{target: 80, published: 8080, mode: host}]"
 ON_DEVICE = "volumes: {data: {driver_opts: {type: none, o: bind, device: /srv/d}}}"
 OF_SLOT = "volumes: {data: {name: 'd-{{.Task.Slot}}'}}"
-SHARED = "volumes: {data: {x-stack: {shared: true}}}"
-SCRATCH = "volumes: {data: {x-stack: {scratch: true}}}"
-TMPFS = "volumes: {data: {driver_opts: {type: tmpfs, device: tmpfs}}}"
 RESTORED = "volumes: {data: {x-stack: {backups: 1, dump: a, restore: %s}}}"
+SCRATCH = "volumes: {data: {x-stack: {scratch: true}}}"
+LOCAL = "ports: [{target: 80, published: 8080, host_ip: 127.0.0.1, mode: host}]"
 SAME = "{type: bind, source: %s, target: /d, x-stack: {same_on_all_nodes: true}}"
 
 
@@ -52,6 +51,7 @@ def with_worker(image: str, worker: str = "", server: str = "") -> str:
     return f"services:\n  web: {{{image}, {server}}}\n  worker:\n    {image}\n    command: work\n    {worker}\n"
 
 
+APART = (on("node.hostname == a"), on("node.hostname == b"))
 TRAEFIK = "image: 'traefik:v3.7'"
 CADDY = "image: 'lucaslorentz/caddy-docker-proxy:2.10'"
 STACKD = "volumes: ['/run/stackyard:/run/stackyard']"
@@ -75,9 +75,8 @@ FOUND = [  # rule, file, line
     ("proxy-network", proxied(CADDY, "networks: [back]", "deploy: {labels: [caddy=a]}"), 4),
     ("proxy-network", proxied(TRAEFIK, IN_TWO, ROUTED), 4),
     ("refused", web("cap_add:", "- NET_ADMIN", "- NET_ADMN"), 6),
-    ("bind-relative", web("volumes: [./conf:/etc/conf]"), 4),
-    ("bind-relative", web("volumes: [~/conf:/etc/conf]"), 4),
-    ("bind-relative", web("volumes:", "- {type: bind, source: ., target: /app}"), 5),
+    ("bind-relative", web("volumes: ['./nginx.conf:/etc/nginx.conf:ro']"), 4),
+    ("bind-relative", web("volumes:", "- {type: bind, source: a.conf, target: /a, read_only: true}"), 5),
     ("bind-absolute", web("volumes: [/srv/data:/data]"), 4),
     ("restart-schedule", web("restart: always", "x-stack: {schedule: daily}"), 4),
     ("engine-socket", web("volumes: [/var/run/docker.sock:/var/run/docker.sock]"), 4),
@@ -88,15 +87,10 @@ FOUND = [  # rule, file, line
     ),
     ("restore-errors", web("volumes: [data:/d]", top=RESTORED % "psql -U postgres"), 5),
     ("restore-errors", web("volumes: [data:/d]", top=RESTORED % "[sh, -c, 'zcat | psql']"), 5),
-    ("storage-group", pair("data:/d"), 4),
-    ("storage-stays", web("volumes: [data:/d]", top="  db: {image: 'd:1', volumes: ['rows:/d']}\nvolumes: {data: , rows: }"), 1),
-    ("storage-group", web("volumes: [data:/d]", top="  worker: {image: 'w:1', pre_start: [{command: a, volumes: ['data:/d']}]}\nvolumes: {data: }"), 4),
-    ("storage-group", pair("data:/d", others=MANY, top=SHARED), 4),
-    ("storage-group", pair("data:/d", top=SCRATCH), 4),
-    ("storage-group", pair("data:/d", top=TMPFS), 4),
-    ("storage-group", pair("/srv/up:/d"), 4),
     ("storage-apart", pair("data:/d", on("node.hostname == a"), on("node.hostname == b")), 6),
     ("storage-apart", pair("data:/d", on("node.role == manager"), on("node.role != Manager")), 6),
+    ("storage-apart", pair("/srv/up:/d", *APART), 6),
+    ("storage-apart", pair("data:/d", *APART, top=SCRATCH), 6),
     ("volume-above-data", mounted_in("postgres:17-alpine", "data:/var/lib/postgresql"), 4),
     ("volume-above-data", mounted_in("docker.io/library/postgres:9.6", "./db:/var/lib/postgresql/"), 4),
     ("volume-above-data", mounted_in("mongo", "data:/data"), 4),
@@ -109,7 +103,7 @@ FOUND = [  # rule, file, line
     ("port-replicas", web(ON_HOST, MANY), 4),
     ("port-clash", web(ON_HOST) + "  api:\n    image: api:1\n    " + ON_HOST + "\n", 7),
     ("port-update", web(ON_HOST, "deploy: {update_config: {order: start-first}}"), 5),
-    ("port-loopback", web("ports: ['127.0.0.1:8080:80']"), 4),
+    ("port-loopback", web(LOCAL), 4),
     ("port-closed", web("ports: ['8080:80']") + "networks: {default: {internal: true}}\n", 4),
     ("port-address", web("ports: ['10.0.0.4:8080:80']"), 4),
     ("namespace-shared", web("network_mode: service:vpn"), 4),
@@ -120,8 +114,7 @@ FOUND = [  # rule, file, line
     ("healthcheck-start", database("postgres:17", "test: 'true', interval: 5s, retries: 5"), 4),
     ("healthcheck-start", database("redis:7", "test: [CMD, redis-cli], interval: 10s"), 4),
     ("healthcheck-start", database("mysql:8", "test: a, interval: 1s, start_period: 10s"), 4),
-    ("healthcheck-replaces", web("healthcheck: {test: a}"), 4),
-    ("healthcheck-replaces", web('build: {dockerfile_inline: "HEALTHCHECK CMD a"}'), 4),
+    ("healthcheck-start", web("healthcheck: {test: a, interval: 5s}"), 4),
     ("healthcheck-inherited", with_worker("image: 'shop/app:1'"), 5),
     ("healthcheck-worker", with_worker(ASKS), 5),
     ("healthcheck-worker", with_worker("image: app", server=ASKS), 5),
@@ -137,25 +130,13 @@ FOUND = [  # rule, file, line
     ("static-address", web("networks: {default: {ipv6_address: 'fd00::9'}}", "scale: 2"), 4),
     ("static-address", web(FIXED, MANY), 4),
     ("static-address", web(FIXED, "deploy: {update_config: {order: start-first}}"), 4),
-    ("links", web("links: [db]"), 4),
     ("other-containers", web("external_links: [db]"), 4),
     ("other-containers", web("volumes_from: [db]"), 4),
-    ("container-name", web("container_name: web"), 4),
-    ("build-only", "services:\n  web:\n    build: .\n", 3),
-    ("build", web("build: ."), 4),
     ("build-conflict", web("build: .") + "  job: {image: 'nginx:1.27', build: ./job}\n", 5),
     ("image-latest", "services:\n  web:\n    image: nginx\n", 3),
     ("image-latest", "services:\n  web:\n    image: registry:5000/nginx:latest\n", 3),
     ("pull-policy", web("pull_policy: never"), 4),
-    (
-        "depends-on-condition",
-        web("depends_on:", "  db: {condition: service_healthy}") + "  db: {image: postgres:17}\n",
-        5,
-    ),
-    ("start-order", web("depends_on: [db]") + "  db: {image: postgres:17}\n", 4),
     ("healthcheck", web(ON_HOST), 2),
-    ("restart", web("restart: unless-stopped"), 4),
-    ("restart", web("restart: 'no'"), 4),
     ("restart", web("restart: always", "deploy: {restart_policy: {condition: any}}"), 4),
     ("hostname", web("hostname: web", MANY), 4),
     ("hostname-service", web("hostname: Web", MANY), 4),
@@ -217,11 +198,10 @@ QUIET = [
     ("restore-errors", web("volumes: [data:/d]", top=RESTORED % "psql -v ON_ERROR_STOP=1")),
     ("not-applied", web("volumes: [data:/d]", top=RESTORED % "psql")),
     ("bind-relative", web(f"volumes: [{SAME % './d'}]")),
-    ("storage-group", pair("'/srv/up:/d:ro'")),
-    ("storage-stays", pair("data:/d")),
-    ("storage-group", pair(SAME % "/srv/up")),
-    ("storage-group", pair("/var/run/docker.sock:/s")),
-    ("storage-group", pair("data:/d", top=ON_DEVICE)),
+    ("storage-apart", pair("'/srv/up:/d:ro'", *APART)),
+    ("storage-apart", pair(SAME % "/srv/up", *APART)),
+    ("storage-apart", pair("/var/run/docker.sock:/s", *APART)),
+    ("storage-apart", pair("data:/d", *APART, top=ON_DEVICE)),
     ("storage-apart", pair("data:/d", on("node.hostname != a"), on("node.hostname == b"))),
     ("storage-apart", pair("data:/d", on("node.hostname == a"), on("node.role == worker"))),
     (
@@ -230,7 +210,9 @@ QUIET = [
     ),
     ("port-taken", web(ON_HOST) + "  api:\n    image: api:1\n    " + ON_HOST + "\n"),
     ("port-replicas", web(ON_HOST, "deploy: {mode: global}")),
-    ("port-loopback", web("ports: ['8080:80']")),
+    ("port-loopback", web(ON_HOST)),
+    ("port-loopback", web("ports: ['127.0.0.1:8080:80']")),
+    ("port-loopback", web(LOCAL, PINNED)),
     ("port-closed", web("ports: ['8080:80']")),
     ("static-address", web(FIXED)),
     ("port-range", web("ports: ['8000-8002:80-82']")),
@@ -253,15 +235,9 @@ QUIET = [
     ("healthcheck-start", database("postgres:17", "test: pg_isready")),
     ("healthcheck-start", database("mysql:8", "test: a, interval: 1s, start_period: 2m")),
     ("healthcheck-start", database("mysql:8", "test: [NONE], interval: 1s")),
-    ("healthcheck-start", database("mongo-express:1", "test: a, interval: 1s")),
+    ("healthcheck-start", database("mongo-express:1", "test: a, interval: 1s, start_period: 9s")),
     ("healthcheck-start", database("mysql:8", "test: a, interval: 1s") + "    volumes: [/data]\n"),
     ("healthcheck", web("ports: [80]", 'build: {dockerfile_inline: "HEALTHCHECK CMD a"}')),
-    ("healthcheck-replaces", web("healthcheck: {test: a, start_period: 1m}")),
-    ("healthcheck-replaces", web("healthcheck: {test: [NONE]}")),
-    (
-        "healthcheck-replaces",
-        web('build: {dockerfile_inline: "HEALTHCHECK --start-period=9s CMD a"}'),
-    ),
     ("healthcheck-inherited", with_worker("image: 'redis:8'")),
     ("healthcheck-inherited", with_worker("image: 'a/b:1'", "healthcheck: {disable: true}")),
     ("healthcheck-inherited", with_worker("image: 'a/b:1'", "healthcheck: {test: a}")),
@@ -269,8 +245,8 @@ QUIET = [
     ("healthcheck-inherited", with_worker("image: 'a/b:1'", "expose: [81]")),
     ("healthcheck-inherited", with_worker("image: 'a/b:1'", server="command: other")),
     ("healthcheck-inherited", with_worker("image: 'a/b:1'", server="healthcheck: {test: a}")),
-    ("restart", web("restart: always")),
-    ("build-only", web("build: .")),
+    ("restart", web("restart: unless-stopped")),
+    ("restart", web("restart: 'no'")),
 ]
 
 
@@ -296,14 +272,14 @@ def test_replicas_are_compared_with_the_number_of_nodes() -> None:
 
 
 def test_paths_in_included_and_extended_files_are_checked(tmp_path: Path) -> None:
-    (tmp_path / "base.yml").write_text("services: {b: {image: 'x:1', volumes: ['./d:/d']}}")
-    (tmp_path / "inc.yml").write_text("services: {inc: {image: 'x:1', volumes: ['./e:/e']}}")
+    (tmp_path / "base.yml").write_text("services: {b: {image: 'x:1', volumes: ['./d:/d:ro']}}")
+    (tmp_path / "inc.yml").write_text("services: {inc: {image: 'x:1', volumes: ['./e:/e:ro']}}")
     text = """
         include: [inc.yml]
         services:
           web:
             extends: {file: base.yml, service: b}
-            volumes: ['../up:/up']
+            volumes: ['../up:/up:ro']
     """
     file = SourceFile(f"{tmp_path}/compose.yml", dedent(text).encode())
     found = check(Source((file,), str(tmp_path), {}, "/home/u"))
@@ -344,7 +320,7 @@ def test_several_files_are_checked_as_one_project() -> None:
 
 
 def test_findings_are_unique_and_in_the_order_of_the_file() -> None:
-    found = look(web("container_name: xy", "volumes: [./a:/a, ./b:/b]", "ports: ['127.0.0.1:1:1']"))
+    found = look(web("pull_policy: never", "volumes: ['./a:/a:ro', './b:/b:ro']", LOCAL))
     assert [one.mark.line for one in found] == sorted(one.mark.line for one in found)
     assert len(set(found)) == len(found)
     assert [one.path for one in found if one.rule == "bind-relative"] == [
@@ -364,8 +340,8 @@ def test_errors_and_warnings_of_the_loader_are_found_in_every_file(tmp_path: Pat
     (refused,) = look(web("volumes: [/x:/c]", "tmpfs: [/c]"), nodes=1)[1:]
     assert (refused.rule, refused.mark.line) == ("not-loaded", 5)
     assert refused.message.startswith("/c is already mounted by volumes[0] (a.yml:4)")
-    (old,) = look("version: '3'\n" + web())
-    assert old.severity is Severity.NOTE
+    (harmless,) = look(web("x-stack: {http: 'a.example.com:443'}"))
+    assert harmless.severity is Severity.NOTE
 
 
 def test_a_path_without_a_line_is_found_in_the_tree() -> None:
@@ -387,10 +363,55 @@ def test_a_path_without_a_line_is_found_in_the_tree() -> None:
 
 
 def test_a_rule_replaces_the_loaders_warning_about_the_same_key() -> None:
-    found = look(web("container_name: xy"))
-    assert [one.rule for one in found] == ["container-name"]
-    waits = web("depends_on:", "  db: {condition: service_healthy}") + "  db: {image: 'db:1'}\n"
-    assert {one.rule for one in look(waits)} == {"depends-on-condition"}
+    found = look(web("restart: always", "deploy: {restart_policy: {condition: any}}"))
+    assert [one.rule for one in found] == ["restart"]
+
+
+def test_an_ordinary_application_gets_no_finding(tmp_path: Path) -> None:
+    text = """
+        version: "3.9"
+        x-app: &app
+          build: .
+          restart: unless-stopped
+          depends_on: {db: {condition: service_healthy}, redis: {condition: service_started}}
+          volumes: ["media:/media"]
+        services:
+          web: {<<: *app, command: gunicorn, expose: [8000]}
+          worker: {<<: *app, command: celery worker, image: "acme:1"}
+          beat: {<<: *app, command: celery beat, restart: "no", links: [redis]}
+          nginx:
+            image: nginx:1.27
+            container_name: acme-nginx
+            depends_on: [web]
+            x-stack: {http: acme.example.com}
+            volumes: ["./nginx.conf:/etc/nginx.conf:ro", "media:/media:ro", "./logs:/logs"]
+          db:
+            image: postgres:17
+            ports: ["127.0.0.1:5432:5432"]
+            healthcheck: {test: pg_isready, interval: 5s}
+            volumes: ["rows:/var/lib/postgresql/data"]
+          redis: {image: "redis:7"}
+        networks: {default: {driver: bridge}}
+        volumes: {media: , rows: }
+    """
+    (tmp_path / "Dockerfile").write_text("FROM python:3.15")
+    (tmp_path / "nginx.conf").write_text("server {}")
+    file = SourceFile(f"{tmp_path}/compose.yml", dedent(text).encode())
+    assert check(Source((file,), str(tmp_path), {}), "acme") == []
+
+
+def test_a_volume_whose_device_is_sent_as_files_is_no_error(tmp_path: Path) -> None:
+    (tmp_path / "site").mkdir()
+    (tmp_path / "site/index.html").write_text("text")
+    text = web("volumes: ['data:/d:ro']", top=ON_DEVICE.replace("/srv/d", "./site"))
+    file = SourceFile(f"{tmp_path}/compose.yml", text.encode())
+    assert check(Source((file,), str(tmp_path), {}), "shop") == []
+
+
+def test_a_database_without_a_version_is_not_said_to_change_with_a_deployment() -> None:
+    [found] = look("services: {db: {image: mariadb}}")
+    assert found.rule == "image-latest"
+    assert "next deployment" not in found.message
 
 
 @pytest.mark.parametrize(
@@ -411,22 +432,6 @@ def test_caddy_docker_proxy_is_led_to_the_stackd_of_a_manager() -> None:
     )
 
 
-def test_one_note_names_the_services_that_stay_with_their_data() -> None:
-    text = """
-        services:
-          db: {image: 'd:1', volumes: ['rows:/rows']}
-          web: {image: 'w:1', volumes: ['uploads:/uploads']}
-          nginx: {image: 'n:1', volumes: ['uploads:/srv:ro']}
-          %s
-        volumes: {rows: {x-stack: {backups: 1}}, uploads: }
-    """
-    [found] = (one for one in look(text % "") if one.rule == "storage-stays")
-    assert found.message.endswith("has their data, so no service spreads over the nodes")
-    [found] = (one for one in look(text % "api: {image: 'a:1'}") if one.rule == "storage-stays")
-    assert set(found.message.partition(" each stay")[0].split(", ")) == {"db", "web", "nginx"}
-    assert "no service" not in found.message
-
-
 def test_traefik_is_led_to_the_swarm_provider_even_on_a_manager() -> None:
     text = web("volumes: [/var/run/docker.sock:/s]", PINNED).replace("nginx:1.27", "traefik:v3.1")
     [found] = (one for one in look(text) if one.rule == "engine-socket")
@@ -436,20 +441,10 @@ def test_traefik_is_led_to_the_swarm_provider_even_on_a_manager() -> None:
     assert {one.severity for one in look(advised)} <= {Severity.NOTE}
 
 
-@pytest.mark.parametrize("rule", ["restart", "depends-on-condition"])
-def test_a_note_that_fits_most_services_is_given_once(rule: str) -> None:
-    same = "image: a:1, restart: unless-stopped, depends_on: {db: {condition: service_healthy}}"
-    text = f"services:\n  web: {{{same}}}\n  worker: {{{same}}}\n  db: {{image: a:1}}\n"
-    [found] = (one for one in look(text) if one.rule == rule)
-    assert "web, worker" in found.message
-
-
 @pytest.mark.parametrize("mount", ["data:/d", "./data:/d"])
 def test_a_database_without_keys_for_backups_gets_no_advice_on_its_data(mount: str) -> None:
     text = web(f"volumes: [{mount}]", top="volumes: {data: }").replace("nginx", "postgres")
-    found = look(text)
-    assert {one.rule for one in found} <= {"bind-relative"}
-    assert "scratch" not in str([one.instead for one in found])
+    assert look(text) == []
 
 
 def test_swarm_cronjob_at_the_engine_of_a_manager_is_to_be_removed() -> None:

@@ -18,8 +18,7 @@ def write(*lines: str) -> None:
 def test_a_bridge_becomes_a_cluster_network_and_strict_accepts_that(cli: Cli, driver: str) -> None:
     write(f"driver: {driver}")
     assert f"driver: {driver}" in cli("config", "--strict")
-    assert "docker-compose.yml:4: note" in cli("check", "--strict")
-    assert f"networks.back.driver: {driver} becomes overlay" in cli.out
+    assert "networks.back" not in cli("check", "--strict")
     cli(*DEPLOY, "--strict")
     assert "warning" not in cli.err
     assert [one["Driver"] for one in cli.engine.networks.values()] == ["overlay"]

@@ -266,7 +266,6 @@ def test_every_key_that_is_not_applied_gives_a_warning() -> None:
           db: {image: i, logging: {driver: none}, profiles: []}
         """
     ) == [
-        "a.yml:1: version: obsolete, ignored",
         "a.yml:6: variable NO is not set, defaulting to an empty string",
         f"a.yml:12: services.web.networks.default.interface_name: {STORED}",
         "a.yml:13: services.web.ports[0].app_protocol: not applied",

@@ -182,13 +182,9 @@ def test_check_refuses_at_the_line(
     assert any(one.startswith("error 4: ") and words in one for one in found), found
 
 
-def test_check_says_briefly_what_paths_become(tmp_path: Path) -> None:
-    files = {f"f{number}": "x" for number in range(100)}
-    text = web(*(f"'./{name}:/{name}:ro'" for name in files), "./data:/data")
-    assert sorted(said(source(tmp_path, text, files=files))) == [
-        "note 4: ./data is kept in the volume shop_dir-data, which belongs to the cluster",
-        "note 4: web gets ./f0, ./f1, ./f2 and 97 more on any node, read-only",
-    ]
+def test_check_is_silent_about_paths_that_need_no_change(tmp_path: Path) -> None:
+    text = web("'./settings:/settings:ro'", "./data:/data")
+    assert said(source(tmp_path, text, files={"settings": "x"})) == []
 
 
 @pytest.mark.parametrize(
@@ -204,7 +200,8 @@ def test_a_large_path_is_the_projects_and_a_database_the_clusters(
 ) -> None:
     given = source(tmp_path, web("./d:/d"), files=files)
     assert len(deployed(given).secrets) == archives
-    assert words in said(given)[0]
+    _, notes = first_deployed(load(given, "shop"))
+    assert words in notes[0].text
 
 
 DATA = {"Type": "bind", "Source": "/home/u/shop/data", "Target": "/d"}

@@ -216,11 +216,19 @@ async def test_a_deployment_warns_of_the_old_mount_of_a_new_postgres(shop: Shop)
     assert "postgres:18 does not start with a mount at /var/lib/postgresql/data" in said
 
 
+async def test_a_key_without_effect_gets_one_warning_for_all_its_services(shop: Shop) -> None:
+    others = "  other: {image: i, umask: 18}\n  third: {image: i, dns: [name]}"
+    umask, dns = (await shop.deploy("umask: 18", "-d", code=0, more=others)).splitlines()
+    assert umask.startswith("warning: compose.yml:4: services.web.umask: ")
+    assert umask.endswith(" other (line 5)")
+    assert "services.third.dns[0]" in dns
+
+
 async def test_rules_of_check_warn_once_of_changed_services_unless_silenced(shop: Shop) -> None:
     other = f"  other: {{image: i, {SOCKET}}}"
     [line] = (await shop.deploy(SOCKET, "-d", "--strict", code=0, more=other)).splitlines()
     assert line.startswith("warning: compose.yml:4: services.web.volumes[0]: /var/run/docker.sock")
-    assert line.endswith("(engine-socket, and 1 more that `stack check` lists)")
+    assert line.endswith("(engine-socket, also for services.other.volumes[0] (line 5))")
     assert not await shop.deploy(SOCKET, "-d", code=0, more=other)
     assert not await shop.deploy(f"{SOCKET}\n{ON_H3}", "-d", code=0, more=other)
     assert not await shop.deploy(SOCKET, "-d", "--ignore", "engine-socket", code=0, more=other)
@@ -230,8 +238,6 @@ async def test_rules_of_check_warn_once_of_changed_services_unless_silenced(shop
 @pytest.mark.parametrize(
     ("web", "more", "reported"),
     [
-        ("user: a", "version: '3'", "version: obsolete"),
-        ("user: a", "networks: {default: {driver: bridge}}", "bridge becomes overlay"),
         ("user: a", f"networks: {{default: {{driver_opts: {{{BRIDGE}.name: br0}}}}}}", "no bridge"),
         ("volumes: ['/all:/a:z']", "", "volumes[0]"),
         ("ports: [{target: 80, app_protocol: http}]", "", "app_protocol: not applied"),
