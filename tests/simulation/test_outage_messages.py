@@ -117,3 +117,26 @@ def test_an_update_that_fits_no_node_is_explained_and_is_no_outage(
         f"error: shop_web: no suitable node ({reason})\n"
     ) in shop.deploy("--no-atomic", web={"deploy": deploy}, code=4)
     assert f"shop_web is not updated. {next_step}" in shop.stack("status", "shop")
+
+
+def test_the_status_of_a_stack_that_is_down_says_nothing_of_its_paths(shop: Shop) -> None:
+    shop.write({"nginx.conf": "server {}"})
+    shop.describe({"data": {}}, db=["data:/data"], nginx=["./nginx.conf:/etc/nginx.conf:ro"])
+    shop.deploy()
+    assert "./nginx.conf" in shop.stack("status", "shop")
+    [node] = shop.nodes("db")
+    shop.cluster.cut(shop.cluster.hosts[node])
+    shop.cluster.run_for(5)
+    status = shop.stack("status", "shop")
+    assert "./nginx.conf" not in status
+    assert status.splitlines()[-1].startswith("shop_db ")
+    assert "./nginx.conf" in shop.stack("status", "shop", "--format", "json")
+
+
+def test_no_service_is_said_to_wait_for_an_unchanged_and_healthy_database(shop: Shop) -> None:
+    db = {"volumes": ["data:/data"], "healthcheck": {"test": "pg_isready"}}
+    web = {"depends_on": {"db": {"condition": "service_healthy"}}}
+    shop.describe({"data": {}}, db=db, web=web)
+    assert "waits for shop_db" in shop.deploy()
+    shop.describe({"data": {}}, db=db, web=web | {"image": "next"})
+    assert "waits for" not in shop.deploy()

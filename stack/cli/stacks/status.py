@@ -37,9 +37,10 @@ _COLUMNS = table_columns("name", "phase", "counts=RUNNING", "reason")
 def status(client: EngineClient, stack: str, *, listing: Listing) -> None:
     """Show the status of a stack's services, with the reason if one is not running.
 
-    Below the table are the mounted paths of the project with their owners, the stack's domains, the
-    current deployment and who started it. In JSON and templates, each service's fields revision,
-    rollout and lease describe the deployment, and paths lists the paths that it mounts, if any.
+    Below the table are the stack's domains, the current deployment and who started it. While all
+    services are well, the mounted paths of the project are listed with their owners. In JSON and
+    templates, each service's fields revision, rollout and lease describe the deployment, and paths
+    lists the paths that it mounts, if any.
     """
     read_services = partial(
         client.services, {"label": stack_label(stack)}, status=True, conditions=True
@@ -78,10 +79,10 @@ def status(client: EngineClient, stack: str, *, listing: Listing) -> None:
         is_abandoned = any(row["phase"] == "stopped" for row in found) and not state.get("Lease")
         advice = way_back(state) if is_abandoned else []
         domains = "\n".join(_domains(client, {row["name"] for row in found}))
-        owners = "\n".join(map(str, paths))
+        owners = "\n".join(map(str, paths)) if all(map(_is_well, rows)) else ""
         holder = deployment_status.describe_holder(state)
         for line in filter(
-            None, (*_outlooks(stack, services), owners, domains, note, holder, *advice)
+            None, (owners, *_outlooks(stack, services), domains, note, holder, *advice)
         ):
             say(f"\n{line}")
 
@@ -110,6 +111,11 @@ def _for_people(shown: Json, service: Service) -> Json:
     elif row["phase"] == "running" and row["wanted"] == 0:
         row |= {"phase": "stopped", "reason": row["reason"] or "no replicas are wanted"}
     return row
+
+
+def _is_well(row: Json) -> bool:
+    """Whether a row of the table needs no attention, from which other lines could distract."""
+    return row["phase"] in ("running", "completed", "scheduled") or row["wanted"] == 0
 
 
 def _outlooks(stack: str, services: list[Service]) -> list[str]:
