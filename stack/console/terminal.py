@@ -49,10 +49,11 @@ def turn_colors_off() -> None:
         use_ansi("auto")
 
 
-def size() -> tuple[int, int]:
-    """The columns and lines of the terminal at standard output, else 80 and 24; COLUMNS wins."""
+def size(*, err: bool = False) -> tuple[int, int]:
+    """The columns and lines of the terminal at a standard stream, else 80 and 24; COLUMNS wins."""
+    stream = sys.stderr if err else sys.stdout
     try:
-        columns, lines = os.get_terminal_size(sys.stdout.fileno())
+        columns, lines = os.get_terminal_size(stream.fileno())
     except OSError, ValueError:  # not a terminal, or closed
         columns = lines = 0
     text = os.environ.get("COLUMNS", "")

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from stack.check.refusals import misnamed_images
 from stack.cli.builds.build_options import BuildOptions, build_options, ignored_build_options
+from stack.cli.builds.build_progress import output_of, with_progress
 from stack.cli.builds.built_images import Pushable, push_for_run, pushable_images, renamed_for_run
 from stack.cli.projects.deployable import deployable
 from stack.cli.projects.existing_preview import as_deployed
@@ -88,7 +89,7 @@ def build(
     """Build the images of a compose project, or of some of its services, for the cluster's nodes.
 
     The images are pushed to the cluster, and the stack's next deployment uses them. A warning says
-    if that is not possible.
+    if that is not possible. The log of a build is printed if it fails, or with --progress.
 
     Services with 'build:' and no 'image:' get the image STACK-SERVICE. This machine's engine builds
     them, unless you pass --build-on or name another engine in $STACK_BUILD_HOST.
@@ -297,7 +298,7 @@ def _build_for(
     builds = for_nodes(builds, loaded.root, client, endpoint, lambda text: print_warnings([text]))
     renamed = renamed_for_run(builds, for_run)
     with reporting_builds(client, endpoint, renamed, is_pushed=is_pushed):
-        build_images(renamed, endpoint, show_progress)
+        build_images(list(map(with_progress, renamed)), endpoint, show_progress, output_of)
     return LocalEngine(endpoint)
 
 

@@ -82,11 +82,11 @@ build_options = option_group(
     click.option(
         "--with-dependencies", is_flag=True, help="Also build the services in their depends_on."
     ),
-    click.option("-q", "--quiet", is_flag=True, help="Do not show the output of the builds."),
+    click.option("-q", "--quiet", is_flag=True, help="Print nothing about builds that succeed."),
     click.option(
         "--progress",
         type=click.Choice(("auto", "tty", "plain", "quiet")),
-        help="How the builder shows its progress.",
+        help="Show the builder's log while it builds, in this form.",
     ),
     text_option("--ssh default|ID=PATH", "Give the builds your SSH agent, or a key."),
     text_option("--builder NAME", "Builder of docker buildx to use."),

@@ -8,7 +8,6 @@ This module matches text of the Docker Engine.
 """
 
 import os
-import sys
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import closing
 from typing import Final
@@ -19,7 +18,7 @@ from docker.utils.build import PatternMatcher
 
 from stack.compose.builds import Build
 from stack.compose.quantities import size_bytes
-from stack.deploy.secrets.hidden_values import without_hidden
+from stack.deploy.building.builder_output import TakeOutput
 from stack.engine.endpoint import Endpoint
 from stack.engine.local_engine import LocalEngine
 from stack.engine.payloads import Json
@@ -56,8 +55,8 @@ def check_api_build(build: Build) -> None:
             )
 
 
-def build_through_api(build: Build, engine: Endpoint, dockerfile: str) -> None:
-    """Build an image from the Dockerfile at a path; the output goes to standard error.
+def build_through_api(build: Build, engine: Endpoint, dockerfile: str, take: TakeOutput) -> None:
+    """Build an image from the Dockerfile at a path; `take` gets the output.
 
     Raises:
         StackError: the build failed.
@@ -89,7 +88,7 @@ def build_through_api(build: Build, engine: Endpoint, dockerfile: str) -> None:
                 forcerm=True,
                 decode=True,
             )
-            failure = _follow(messages, is_quiet=build.progress == "quiet")
+            failure = _follow(messages, take)
     except APIError as error:  # its own text quotes the URL, which has the arguments' values
         failure = str(error.explanation)
     except (DockerException, OSError) as error:
@@ -138,14 +137,13 @@ def _hosts(build: Build) -> list[str]:
     return [host.replace("=", ":", 1) for host in build.extra_hosts]
 
 
-def _follow(messages: Iterable[Json], *, is_quiet: bool) -> str:
-    """Print the output of a build; returns why it failed, or "" if it succeeded."""
+def _follow(messages: Iterable[Json], take: TakeOutput) -> str:
+    """Pass the output of a build on; returns why it failed, or "" if it succeeded."""
     for message in messages:
         if "errorDetail" in message or "error" in message:
             detail: Mapping[str, str] = message.get("errorDetail") or {}
             return detail.get("message") or message.get("error") or "the engine gives no reason"
-        if not is_quiet:
-            sys.stderr.write(without_hidden(message.get("stream", "")))
+        take(message.get("stream", ""))
     return ""
 
 

@@ -9,6 +9,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager
 from typing import Final
 
 import msgspec
@@ -16,10 +17,10 @@ import msgspec
 from stack.compose.builds import Build
 from stack.deploy.building.build_connection import ENGINE_BUILDER, client_environment
 from stack.deploy.building.build_files import check_files, with_piped_secrets, written_dockerfile
+from stack.deploy.building.builder_output import TakeOutput, descriptor_for
 from stack.deploy.building.dockerfile import dockerfile_path
 from stack.deploy.images.image_digests import Distribution, has_registry, image_of, with_digest
 from stack.deploy.planning.step_images import step_specs, with_step_images
-from stack.deploy.secrets.hidden_values import error_descriptor
 from stack.engine.client import EngineClient
 from stack.engine.endpoint import Endpoint
 from stack.engine.local_engine import LocalEngine
@@ -34,10 +35,15 @@ UNKNOWN_DIGEST: Final = "sha256:" + "0" * 64
 """No blob has this digest, so asking for it only shows whether the server would take a push."""
 
 
-def build_images(builds: Sequence[Build], engine: Endpoint, notify: Callable[[str], None]) -> None:
+def build_images(
+    builds: Sequence[Build],
+    engine: Endpoint,
+    notify: Callable[[str], None],
+    output_of: Callable[[Build], AbstractContextManager[TakeOutput]],
+) -> None:
     """Build images.
 
-    The output of Docker's client goes to standard error.
+    Each build runs within the context that `output_of` returns, which takes the builder's output.
 
     Raises:
         StackError: a build failed.
@@ -57,7 +63,9 @@ def build_images(builds: Sequence[Build], engine: Endpoint, notify: Callable[[st
             notify(f"building {build.image}")
         for problem in _not_applied(build, has_buildx=has_buildx):
             notify(f"warning: services.{build.service}.build: {problem}")
-        _build(with_piped_secrets(build), engine, has_buildx=has_buildx)
+        prepared = with_piped_secrets(build)
+        with output_of(build) as take:
+            _build(prepared, engine, take, has_buildx=has_buildx)
 
 
 def describe_builder(build: Build, engine: Endpoint) -> str | None:
@@ -142,19 +150,19 @@ def _not_applied(build: Build, *, has_buildx: bool) -> Iterator[str]:
         yield "--memory is not applied, as BuildKit has no such limit"
 
 
-def _build(build: Build, engine: Endpoint, *, has_buildx: bool) -> None:
+def _build(build: Build, engine: Endpoint, take: TakeOutput, *, has_buildx: bool) -> None:
     with written_dockerfile(build) as dockerfile:
         if _has_docker():
-            _build_with_client(build, engine, dockerfile, has_buildx=has_buildx)
+            _build_with_client(build, engine, dockerfile, take, has_buildx=has_buildx)
         else:
-            build_through_api(build, engine, dockerfile or dockerfile_path(build))
+            build_through_api(build, engine, dockerfile or dockerfile_path(build), take)
 
 
 def _build_with_client(
-    build: Build, engine: Endpoint, dockerfile: str, *, has_buildx: bool
+    build: Build, engine: Endpoint, dockerfile: str, take: TakeOutput, *, has_buildx: bool
 ) -> None:
     arguments = build_arguments(build, has_buildx=has_buildx, dockerfile=dockerfile)
-    with error_descriptor() as errors:
+    with descriptor_for(take) as errors:
         output = subprocess.DEVNULL if build.progress == "quiet" else errors
         code = _docker(arguments, build, engine, output, errors).returncode
     if code:

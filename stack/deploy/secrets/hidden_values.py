@@ -6,17 +6,10 @@ containers.
 """
 
 import json
-import os
-import sys
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Iterable
 from typing import Final
-lazy from threading import Thread  # every command imports this module, and few need a thread
 
 _PLACEHOLDER: Final = "***"
-
-_LAST_OUTPUT_S: Final = 5.0
-"""How long to wait for the end of a program's output, as a child of it may keep the pipe open."""
 
 SHORTEST: Final = 6
 """Shorter values occur in any output, which hiding them would ruin."""
@@ -70,33 +63,12 @@ def bytes_without_hidden(content: bytes) -> bytes:
     return text.encode(errors="surrogateescape")
 
 
-@contextmanager
-def error_descriptor() -> Iterator[int]:
-    """Yield a descriptor through which another program prints to standard error.
-
-    A terminal is handed over as it is, so that the program can draw its progress there.
-    """
-    if not _hidden or sys.stderr.isatty():
-        yield sys.stderr.fileno()
-        return
-    reading, writing = os.pipe()
-    copier = Thread(target=_copy_lines, args=(reading,), daemon=True)
-    copier.start()
-    try:
-        yield writing
-    finally:
-        os.close(writing)
-        copier.join(_LAST_OUTPUT_S)
+def hides_values() -> bool:
+    """Whether any value is hidden."""
+    return bool(_hidden)
 
 
 def _printed_forms(value: str) -> tuple[str, ...]:
     """Return a value as it stands in plain text, in a line with single spaces, and in quotes."""
     in_json = json.dumps(value, ensure_ascii=False)[1:-1]
     return value, " ".join(value.split()), in_json, repr(value)[1:-1]
-
-
-def _copy_lines(descriptor: int) -> None:
-    with open(descriptor, encoding="utf-8", errors="replace", newline="\n") as lines:
-        for line in lines:
-            sys.stderr.write(without_hidden(line))
-            sys.stderr.flush()

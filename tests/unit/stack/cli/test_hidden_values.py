@@ -124,8 +124,9 @@ def test_a_shortened_line_has_no_half_of_a_secret(
     assert capsys.readouterr().out.endswith(": ***\n")
 
 
+@pytest.mark.parametrize("options", [(), ("--progress=plain",)], ids=["held back", "at once"])
 def test_the_output_of_a_build_has_no_secrets(
-    cli: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    cli: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, options: tuple[str, ...]
 ) -> None:
     docker = tmp_path / "docker"
     docker.write_text('#!/bin/sh\n[ "$2" = build ] || exit 0\necho "$@"\ncat npmrc >&2\nexit 1\n')
@@ -140,7 +141,7 @@ def test_the_output_of_a_build_has_no_secrets(
     project = {"services": {"web": {"build": build}}, "secrets": {"npmrc": {"file": "npmrc"}}}
     Path("docker-compose.yml").write_text(json.dumps(project))
     monkeypatch.setenv("STACK_BUILD_HOST", cli.host)
-    cli("build", "--no-push", code=1)
+    cli("build", "--no-push", *options, code=1)
     assert "--build-arg=NPM_TOKEN=*** " in cli.err
     assert "\n***\nerror: " in cli.err
 

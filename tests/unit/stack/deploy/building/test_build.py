@@ -1,6 +1,7 @@
 """How Docker's client is called for a build."""
 
 import os
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -8,9 +9,14 @@ import pytest
 from stack.compose.builds import Build
 from stack.deploy.building.build import build_images
 from stack.deploy.building.build_connection import client_environment
+from stack.deploy.building.builder_output import TakeOutput, print_at_once
 from stack.engine.endpoint import Endpoint
 from stack.errors import UsageError
 from tests.support.docker_contexts import use_context, write_context
+
+
+def printed(_build: Build) -> nullcontext[TakeOutput]:
+    return nullcontext(print_at_once)
 
 
 def test_a_build_uses_the_local_engine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -35,7 +41,7 @@ def test_a_build_uses_the_local_engine(tmp_path: Path, monkeypatch: pytest.Monke
         dockerfile="Dockerfile",
         environment=of_project,
     )
-    build_images([build], Endpoint("unix", "/run/docker.sock"), print)
+    build_images([build], Endpoint("unix", "/run/docker.sock"), print, printed)
     given = dict(line.split("=", 1) for line in (tmp_path / "buildx").read_text().splitlines())
     assert given["TOKEN"] == "of .env"
     assert {name: given.get(name) for name in of_cluster} == {
@@ -47,7 +53,7 @@ def test_a_build_uses_the_local_engine(tmp_path: Path, monkeypatch: pytest.Monke
 def test_a_variable_that_no_program_can_have_is_an_error_without_its_value() -> None:
     build = Build(service="web", image="shop-web", context=".", environment={"A": "canary\0"})
     with pytest.raises(UsageError, match=r"services\.web\.build: cannot start docker") as raised:
-        build_images([build], Endpoint("unix", "/nowhere"), print)
+        build_images([build], Endpoint("unix", "/nowhere"), print, printed)
     assert "canary" not in str(raised.value)
 
 
