@@ -67,7 +67,6 @@ SECTIONS = {
         "migrate": Entry("cli.migrate:migrate", "Take over a project that Docker Compose runs."),
         "build": Entry("cli.builds.build:build", "Build the images of a compose project."),
         "history": Entry("cli.stacks.history:history", "List the revisions of a stack."),
-        "services": Entry("cli.stacks.ls:services", "List the services of a stack."),
         "wait": Entry("cli.stacks.history:wait", "Wait until all services of a stack are running."),
         "run": Entry("features.run.commands:run", "Run a command in a new container of a service."),
         "cp": Entry("cli.containers.cp:cp", "Copy files from and to a container, on any node."),
@@ -122,7 +121,6 @@ SECTIONS = {
     "Tools": {
         "completion": Entry("cli.system:completion", "Print a shell completion script."),
         "version": Entry("cli.system:version", "Show the versions of client, daemon and engine."),
-        "system": Entry("cli.system:system", "Low-level commands for other tools."),
     },
 }
 """The commands as ``stack --help`` groups them, by the titles of the sections.
@@ -130,6 +128,12 @@ SECTIONS = {
 The first section has the commands of a normal week. Programs that read the help look for its title,
 and take the first word of each row as a command.
 """
+
+UNLISTED = {
+    "services": "cli.stacks.ls:services",  # Docker's command for what `status` shows
+    "system": "cli.system:system",  # only `stack` itself runs these, on other hosts
+}
+"""The locations of commands that work, but that the help does not list."""
 
 SECOND_SPELLINGS = {
     "secrets": "secret",
@@ -152,7 +156,7 @@ def import_command(name: str) -> click.Command | None:
     for rows in SECTIONS.values():
         if name in rows:
             return command_at(rows[name].location)
-    return None
+    return command_at(UNLISTED[name]) if name in UNLISTED else None
 
 
 def without_alias(words: list[str]) -> list[str]:

@@ -42,7 +42,7 @@ from stack.features.migrate.project_switch import Server
 from stack.features.migrate.record import locked
 from stack.features.migrate.server_process import TO_COMPOSE
 from stack.features.volumes.transfers import move_volume
-from stack.help_layout import SectionedCommand
+from stack.help_layout import RemedyOption, SectionedCommand
 from stack.hosts import adding
 from stack.hosts.destination import THIS_HOST, Destination
 from stack.hosts.fleet import Fleet
@@ -122,6 +122,7 @@ Exit codes:
 @click.option(
     "--discard-files",
     "discards_files",
+    cls=RemedyOption,
     is_flag=True,
     help="Go ahead without the files that containers have written outside of their volumes.",
 )

@@ -12,6 +12,7 @@ from stack.cli.commands import (
     EPILOG,
     HELP,
     SECTIONS,
+    UNLISTED,
     import_command,
     without_alias,
 )
@@ -74,7 +75,7 @@ class RootGroup(SectionedGroup):
         """Fail with advice if a command does not exist, or the one that `rest` names in a group."""
         command = import_command(name)
         if command is None and not name.startswith("-"):
-            advice = suggest(name, self.list_commands(ctx))
+            advice = suggest(name, [*self.list_commands(ctx), *UNLISTED])
             ctx.fail(f"No such command {name!r}. {advice}".rstrip())
         if not isinstance(command, click.Group) or not rest or rest[0] in command.commands:
             return
@@ -186,7 +187,8 @@ def _print_version(ctx: click.Context, param: object, value: bool) -> None:  # n
 @click.option(
     "--progress",
     type=click.Choice(["auto", "tty", "plain", "json", "quiet"]),
-    help="Default of --output in deployments; tty is auto, and quiet prints only problems.",
+    help="Default of --output in deployments; quiet prints only problems. With tty, which is auto "
+    "there, or plain, builds print their logs.",
 )
 # Scripts for Compose have these two, and neither has anything to change here.
 @click.option("--parallel", type=int, hidden=True, expose_value=False)

@@ -11,6 +11,7 @@ import click
 
 from stack.console.command_context import ACCEPTED_NAMES, ARGUMENTS, PROTECTS_DATA, command_with
 from stack.engine_api.losses import Loss, accept_options
+from stack.help_layout import RemedyOption
 
 _TAKES_LAST: Final = "stack.takes_accept_last"
 """The key in click's `meta` for whether the options may follow the command's arguments."""
@@ -31,6 +32,7 @@ def _keep_protection(ctx: click.Context, _option: object, protects: bool | None)
 
 accept_option = click.option(
     "--accept",
+    cls=RemedyOption,
     multiple=True,
     metavar="NAME",
     callback=_keep_names,

@@ -53,13 +53,17 @@ def text_option(usage: str, text: str, name: str = "") -> Decorator:
     return click.option(*flags, *name.split(), default="", metavar=metavar, help=text)
 
 
-def repeated_option(usage: str, text: str, name: str = "") -> Decorator:
+def repeated_option(
+    usage: str, text: str, name: str = "", *, cls: type[click.Option] = click.Option
+) -> Decorator:
     """Return an option with a value for each time that it is given; see `text_option`."""
     *flags, metavar = usage.replace(",", "").split()
-    return click.option(*flags, *name.split(), multiple=True, metavar=metavar, help=text)
+    return click.option(*flags, *name.split(), cls=cls, multiple=True, metavar=metavar, help=text)
 
 
 def default_flag(flags: str, behaviour: str) -> Decorator:
-    """Return a flag of Compose, such as "-a, --all", that asks for what happens here anyway."""
+    """Return a hidden flag of Compose, such as "-a, --all", that asks for what happens anyway."""
     names = flags.split(", ")
-    return click.option(*names, is_flag=True, expose_value=False, help=f"Ignored: {behaviour}.")
+    return click.option(
+        *names, is_flag=True, hidden=True, expose_value=False, help=f"Ignored: {behaviour}."
+    )

@@ -51,6 +51,8 @@ process_options = option_group(
     text_option("-u, --user USER[:GROUP]", "Run as this user."),
     text_option("-w, --workdir PATH", "Run in this directory."),
     click.option("-T", "--no-tty", "--no-TTY", is_flag=True, help="Do not allocate a terminal."),
-    click.option("-i", "--interactive", is_flag=True, help="Ignored: stdin is always connected."),
+    click.option(
+        "-i", "--interactive", is_flag=True, hidden=True, help="Ignored: stdin is always connected."
+    ),
     click.option("-t", "--tty", is_flag=True, help="Allocate a terminal even in a script or pipe."),
 )

@@ -8,6 +8,7 @@ from stack.console.duration_type import TASKS_TIMEOUT_S, duration, seconds_optio
 from stack.console.option_groups import option_group
 from stack.deploy.options import StackOptions, WaitOptions
 from stack.engine_api.rollout_rules import LONGEST_ROLLOUT_S
+from stack.help_layout import RemedyOption
 
 _SHORTEST_LOCK_WAIT_S: Final = 60.0
 """This outlasts the lock of a client that was killed."""
@@ -85,6 +86,7 @@ lock_options = option_group(
     ),
     click.option(
         "--no-backup",
+        cls=RemedyOption,
         is_flag=True,
         help="Do not back up volumes before a new image or a job, for example to repair a database "
         "that does not start.",

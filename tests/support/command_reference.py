@@ -23,8 +23,17 @@ SEVERAL = 3
 """A command refers to an earlier one with which it shares so many other options."""
 HIDDEN_OPTIONS = {
     "stack version -f": "stack version --format",
+    "--json": "--format json",
+    "--no-resolve-image": "--resolve-image never",
+    "stack service update --rollback": "stack service rollback",
 }
 """The second spellings that are declared as options of their own."""
+NEAR_COMMANDS = {
+    "stack services": "stack status",
+    "stack service ps": "stack ps",
+    "stack service logs": "stack logs",
+}
+"""Docker's commands that the help leaves out, as a listed one answers the same question."""
 
 
 def command_reference() -> str:
@@ -55,6 +64,13 @@ def _second_spellings(contexts: list[click.Context]) -> str:
         "|---|---|",
         *(f"| `{other}` | `{name}` |" for other, name in (names | HIDDEN_OPTIONS).items()),
         "",
+        "These commands of Docker answer the same question as a listed one, in Docker's form. Each",
+        "has its own `--help`.",
+        "",
+        "| Docker's command | listed command |",
+        "|---|---|",
+        *(f"| `{other}` | `{name}` |" for other, name in NEAR_COMMANDS.items()),
+        "",
         "| second spelling | option | commands |",
         "|---|---|---|",
     ]
@@ -81,6 +97,8 @@ def _below(context: click.Context) -> Iterator[click.Context]:
         for name in context.command.list_commands(context):
             command = context.command.get_command(context, name)
             assert command is not None
+            if command.hidden:
+                continue
             yield from _below(
                 click.Context(
                     command,
@@ -135,7 +153,8 @@ def _section(
         if also := [record for record in records if record in shared]:
             formatter.write(f"  Common options: {_names(also)}\n")
     if isinstance(command, click.Group):
-        formatter.write(f"\n  Commands: {', '.join(command.list_commands(context))}\n")
+        names = (one.info_name for one in _below(context) if one.parent is context)
+        formatter.write(f"\n  Commands: {', '.join(names)}\n")
     command.format_epilog(context, formatter)
     is_below_a_group = context.parent is not None and context.parent.parent is not None
     return f"{'###' if is_below_a_group else '##'} {context.command_path}\n\n{_fenced(formatter.getvalue())}"

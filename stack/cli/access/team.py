@@ -23,6 +23,7 @@ from stack.engine.payloads import Json
 from stack.engine.personal_token import erase_token, helper_program, store_token
 from stack.engine_api.well_known import PAGE_HEADER, PERSON, PERSONAL
 from stack.errors import StackError, UsageError
+from stack.help_layout import RemedyOption
 lazy from stack.cli.access.remote_token import hand_out  # slow to import
 
 _COLUMNS = table_columns("Name", "Access", "Added", "Expires")
@@ -89,6 +90,7 @@ def add(
 @team.command("login")
 @click.option(
     "--plain-file",
+    cls=RemedyOption,
     is_flag=True,
     help="Store the token unencrypted, in a file that only you can read.",
 )

@@ -24,6 +24,7 @@ import click
 from stack.cli.containers.task_target import Replicas, Target, find_replicas, reaching
 from stack.console.command_context import pass_client
 from stack.console.compose_options import index_option
+from stack.console.option_groups import default_flag
 from stack.engine.client import EngineClient
 from stack.engine.containers import Containers, PathStat
 from stack.engine_api.docker_phrases import NO_SUCH_CONTAINER
@@ -41,7 +42,7 @@ _STANDARD_STREAM: Final = "-"
 @click.argument("destination", metavar="DESTINATION")
 @click.option("-a", "--archive", is_flag=True, help="Preserve user and group IDs.")
 @click.option("-L", "--follow-link", is_flag=True, help="Follow a symbolic link in SOURCE.")
-@click.option("-q", "--quiet", is_flag=True, expose_value=False, help="Ignored: cp prints nothing.")
+@default_flag("-q, --quiet", "cp prints nothing")
 @index_option
 @pass_client
 def cp(

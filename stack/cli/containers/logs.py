@@ -136,7 +136,7 @@ _SECTIONS = {
 }
 
 
-@click.command("logs", cls=SectionedCommand, sections=_SECTIONS)
+@click.command("logs", cls=SectionedCommand, sections=_SECTIONS, hidden=True)
 @click.argument("name", metavar="SERVICE|TASK")
 @_options
 @no_color_option

@@ -46,7 +46,7 @@ from stack.engine.client import EngineClient
 from stack.engine_api.extensions import routes_of
 from stack.engine_api.rollout_rules import LONGEST_ROLLOUT_S
 from stack.errors import StackError, UsageError
-from stack.help_layout import SectionedCommand
+from stack.help_layout import RemedyOption, SectionedCommand
 from stack.translate.stack_spec import StackSpec
 lazy from stack.cli.builds.build import built_stack, supply_images  # few deployments build
 lazy from stack.cli.deployments.diff import show_differences  # other deployments do not need it
@@ -56,19 +56,13 @@ lazy from stack.features.registry.store import store_images  # slow to import
 
 _EXIT_CODES = """\b
 Exit codes:
-  0  converged: all tasks are running, and jobs have completed
-     (with --detach: the cluster has accepted the stack)
-  1  failed: the cluster rejected the stack, no node has a mounted path, or
-     tasks do not run
+  0  all tasks run and jobs have completed; with --detach: it was accepted
+  1  failed: the cluster refused the stack, or tasks do not run
   2  wrong usage or an invalid compose file; nothing was changed
   3  rolled back: an update failed, and the previous version runs again
   4  unschedulable: there is no suitable node for a task
   5  timed out
   10 with --dry-run: there are changes
-
-\b
-For 1, 3, 4 and 5 standard error has the failed task, its node, the reason
-and the last lines of its log.
 """
 
 DEPLOYMENT_SECTIONS = {
@@ -83,7 +77,7 @@ DEPLOYMENT_SECTIONS = {
         "--no-backup --overwrite --use-directory --use-volume --convert-mounts --renew-anon-volumes"
     ),
 }
-"""The sections of the help that ``stack up`` has too."""
+"""The sections of the manual that ``stack up`` has too."""
 
 
 _path_options = option_group(
@@ -95,22 +89,26 @@ _path_options = option_group(
         "files here, and list what is lost. It also deletes ignored files that are missing here. "
         "Repeatable.",
         "overwrite",
+        cls=RemedyOption,
     ),
     repeated_option(
         "--use-directory PATH",
         "If a node's directory and a volume both have data for this path, use the directory and "
         "set the volume's data aside. Repeatable.",
         "use_directory",
+        cls=RemedyOption,
     ),
     repeated_option(
         "--use-volume PATH",
         "If both have data for this path, use the volume and leave the node's directory as it is. "
         "Repeatable.",
         "use_volume",
+        cls=RemedyOption,
     ),
     click.option(
         "--convert-mounts",
         "take_over",
+        cls=RemedyOption,
         is_flag=True,
         help="Turn the stack's existing bind mounts of relative paths into volumes, in place.",
     ),
@@ -123,6 +121,10 @@ _path_options = option_group(
         "Options": ("--compose-file --build --dry-run --prune --detach --with-registry-auth"),
         **DEPLOYMENT_SECTIONS,
     },
+    brief=(
+        "--compose-file --env-file --profile --build --build-on --with-registry-auth --dry-run"
+        " --prune --detach --timeout --atomic --strict --preview"
+    ),
     epilog=_EXIT_CODES,
 )
 @click.argument("stack", required=False, default="")

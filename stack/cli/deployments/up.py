@@ -81,6 +81,10 @@ _recreation_options = option_group(
             "--attach* --no-attach --no-log-prefix --timestamps --abort-* --exit-code-from"
         ),
     },
+    brief=(
+        "--detach --compose-file --env-file --profile --build --pull --no-deps --force-recreate"
+        " --remove-orphans --scale --exit-code-from --dry-run"
+    ),
     params=[one for one in deploy.params if one.name not in _LEFT_OUT],
 )
 @services_argument

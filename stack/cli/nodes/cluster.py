@@ -43,7 +43,7 @@ from stack.engine_api.well_known import (
 from stack.errors import StackError, UsageError
 from stack.features.doctor.commands import doctor
 from stack.features.logs.commands import kept_logs
-from stack.help_layout import SectionedCommand
+from stack.help_layout import RemedyOption, SectionedCommand
 from stack.hosts.destination import parse_destination
 from stack.hosts.replacement import settled_nodes
 
@@ -128,6 +128,7 @@ def use(host: str) -> None:
 )
 @click.option(
     "--depose-managers",
+    cls=RemedyOption,
     is_flag=True,
     help="With --force-new-cluster: continue even if the other managers still have a majority, or "
     "have kept running without this one.",

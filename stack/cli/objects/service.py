@@ -46,7 +46,7 @@ def ls(client: EngineClient, *, wanted: Wanted, listing: Listing) -> None:
     listing.show(service_rows(found), SERVICE_COLUMNS)
 
 
-@service.command("ps")
+@service.command("ps", hidden=True)
 @click.argument("names", nargs=-1, required=True, metavar="SERVICE...")
 @filter_option(*TASK_KEYS)
 @list_options

@@ -68,7 +68,7 @@ _SECTIONS = {
     "Rollbacks": "--rollback-*",
     "Privileges": "--read-only --cap-* --sysctl*",
     "Labels and logs": "--label* --container-label* --log-*",
-    "Image": "--resolve-image --no-resolve-image --with-registry-auth",
+    "Image": "--resolve-image --with-registry-auth",
 }
 """The sections that the help of ``create`` and ``update`` have in common."""
 
@@ -110,6 +110,7 @@ _image_options = option_group(
     click.option(
         "--no-resolve-image",
         "is_unresolved",
+        hidden=True,
         is_flag=True,
         help="Same as --resolve-image never.",
     ),
@@ -260,7 +261,7 @@ def create(  # noqa: PLR0913 - one for each option
     "update",
     cls=SectionedCommand,
     sections={
-        "Options": ("--image --args --replicas --env-add --env-rm --force --rollback --detach"),
+        "Options": ("--image --args --replicas --env-add --env-rm --force --detach"),
         **_SECTIONS,
     },
 )
@@ -268,7 +269,9 @@ def create(  # noqa: PLR0913 - one for each option
 @click.option("--image", help="New image.")
 @click.option("--args", "arguments", help="New command, split like in a shell.")
 @click.option("--force", is_flag=True, help="Replace the tasks even if nothing changes.")
-@click.option("--rollback", "is_rollback", is_flag=True, help="Roll back to the previous spec.")
+@click.option(
+    "--rollback", "is_rollback", is_flag=True, hidden=True, help="Roll back to the previous spec."
+)
 @option_group(
     "changes",
     _changes_of,

@@ -50,7 +50,7 @@ from stack.engine_api.project_files import shown_path
 from stack.engine_api.stopping import is_stopped
 from stack.engine_api.wording import name_some
 from stack.errors import StackError, UsageError
-from stack.help_layout import SectionedCommand
+from stack.help_layout import RemedyOption, SectionedCommand
 from stack.translate.object_names import stack_label
 
 _SHOWN_DIGEST_LENGTH: Final = 7
@@ -176,6 +176,7 @@ _data_options = option_group(
     click.option(
         "--partial",
         "is_partial",
+        cls=RemedyOption,
         is_flag=True,
         help="With --with-data: go on if a volume has got no backup of the "
         "revision, and leave its data as it is.",

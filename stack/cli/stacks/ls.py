@@ -48,9 +48,7 @@ _UPDATES = {
 
 @click.command()
 @filter_option("name")
-@click.option(
-    "-a", "--all", is_flag=True, expose_value=False, help="Ignored: all stacks are always listed."
-)
+@default_flag("-a, --all", "all stacks are always listed")
 @list_options
 @pass_client
 def ls(client: EngineClient, *, wanted: Wanted, listing: Listing) -> None:

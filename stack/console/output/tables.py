@@ -90,7 +90,7 @@ _FORMAT_OPTIONS = (
         help="Output format: table, json, markdown, or a Go template as in Docker, such as "
         "'{{.Name}}', 'table {{.ID}}\\t{{.Name}}'.",
     ),
-    click.option("--json", "is_json", is_flag=True, help="The same as --format json."),
+    click.option("--json", "is_json", is_flag=True, hidden=True, help="As --format json."),
     click.option("--no-trunc", is_flag=True, help="Do not shorten columns to fit the terminal."),
 )
 

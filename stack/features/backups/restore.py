@@ -23,7 +23,7 @@ from stack.errors import UsageError
 from stack.features.backups.offsite import slow_request
 from stack.features.backups.options import id_option, volumes_argument
 from stack.features.backups.output import all_backups
-from stack.help_layout import SectionedCommand
+from stack.help_layout import RemedyOption, SectionedCommand
 
 _VOLUME_NAME: Final = re.compile(r"\w[\w.-]*")
 """Other names, such as "..", could change the path of the request."""
@@ -92,7 +92,10 @@ _choice_options = option_group(
         "With --offsite or --to-volume: the node to restore to, if the volume is new or lost.",
     ),
     click.option(
-        "--allow-damaged", is_flag=True, help="Restore a damaged backup, and name its bad files."
+        "--allow-damaged",
+        cls=RemedyOption,
+        is_flag=True,
+        help="Restore a damaged backup, and name its bad files.",
     ),
     click.option(
         "--no-backup", is_flag=True, help="Delete the present data instead of setting it aside."

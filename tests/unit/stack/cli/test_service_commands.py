@@ -260,9 +260,7 @@ def test_every_listing_command_has_format_and_json() -> None:
 
 def test_the_help_of_a_group_lists_its_commands(tmp_path: Path, cli: Cli) -> None:
     del tmp_path
-    assert {"create", "update", "rollback", "scale", "logs"} <= set(
-        cli("service", "--help").split()
-    )
+    assert {"create", "update", "rollback", "scale", "ls"} <= set(cli("service", "--help").split())
     nodes = cli("node", "--help")
     assert {"drain", "rebalance", "promote", "demote"} <= set(nodes.split())
     commands = nodes.partition("Commands:")[2]
