@@ -9,9 +9,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from click.testing import CliRunner
 
-from stack.cli.root_command import cli
+from stack.cli.objects.service import service as service_group
 from tests.compat.conftest import IMAGE, DockerCli, StackCli
 
 FOR_WINDOWS = {"--credential-spec", "--isolation"}
@@ -146,7 +145,7 @@ def _theirs(command: str, home: Path) -> set[str]:
 @pytest.mark.parametrize("command", ["create", "update", "rollback"])
 def test_every_option_exists(command: str, tmp_path: Path) -> None:
     theirs = _theirs(command, tmp_path) - FOR_WINDOWS
-    ours = _options(CliRunner().invoke(cli, ["service", command, "--help"]).output)
+    ours = {name for one in service_group.commands[command].params for name in one.opts}
     assert theirs <= ours
     if command == "create":
         compared = {f"--{name}" for name in CREATED.keys() | OF_THE_COMMAND}

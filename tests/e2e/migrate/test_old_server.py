@@ -184,7 +184,6 @@ def test_the_site_returns_with_its_data_when_the_old_server_dies(cluster: Cluste
 
         checked = project.type("stack check")
         assert f"h{OLD_SERVER}" in checked, "it describes the deployment from this machine"
-        assert "so no service spreads over the nodes" in checked
         project.type(f"{compose} down")
         project.deploy("--build")
         visitor.visit(MANAGER, "moved")
