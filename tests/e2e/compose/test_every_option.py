@@ -423,10 +423,11 @@ services:
     stack("up -d --no-build side", code=1)
     assert "is not in the cluster" in stack.err
 
-    stack("build --build-arg WORD=one app", DOCKER_BUILDKIT="0")
+    with_log = {"DOCKER_BUILDKIT": "0", "BUILDKIT_PROGRESS": "plain"}
+    stack("build --build-arg WORD=one app", **with_log)
     assert "ARG WORD" in stack.err
     cached = image_id()
-    stack("build --no-cache --quiet --build-arg WORD=one app", DOCKER_BUILDKIT="0")
+    stack("build --no-cache --quiet --build-arg WORD=one app", **with_log)
     assert "ARG WORD" not in stack.err
     assert image_id() != cached
     stack("build --pull --memory 64m --build-arg WORD=two app", DOCKER_BUILDKIT="0")
