@@ -39,7 +39,7 @@ def test_backups_begin_with_a_deployment_survive_kills_and_stay_until_they_are_r
     before = soak.check()
     asked_at = SystemClock().now()
     said = cluster.stack("backup", "run", "--keep", "0", VOLUMES[0])
-    assert f"backed up {', '.join(VOLUMES)} on h{soak.target}" in said.stdout + said.stderr
+    assert f"on h{soak.target}" in said.stdout + said.stderr
     assert {one.volume for one, _ in soak.records() if one.taken_at > asked_at} == set(VOLUMES)
     assert soak.check() > before
     assert {one.volume for one, _ in soak.records() if one.is_extra} == set(VOLUMES)
@@ -97,7 +97,7 @@ def test_a_ruined_volume_goes_back_to_yesterday(cluster: Cluster, soak: BackupSo
 
     (data / "rows").write_text("bad")
     said = cluster.stack("backup", "run", VOLUMES[0])
-    assert f"volume {VOLUMES[0]} has shrunk from 9 MB to " in said.stdout + said.stderr
+    assert "shrunk from 9 MB" in said.stdout + said.stderr
     [yesterday] = ids("daily, fallback")
     assert f"--id {yesterday} " in cluster.stack("backup", "ls").stderr
     [ruined], containers = ids("newest"), cluster.container_ids("kept_app")

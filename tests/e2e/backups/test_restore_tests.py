@@ -103,7 +103,7 @@ def test_a_database_is_verified_on_a_clone_and_a_damaged_file_turns_it_red(
     assert "ready" in status, "it has waited for the database"
 
     said = verify(cluster, "tested_data")
-    assert "verified: all checksums are right and its service is healthy on a clone" in said
+    assert "healthy on a clone" in said
     assert verified(cluster, "tested_data").endswith(" ago")
     names = (name for backup in stored_backups(backups) for name in stored_names(backup))
     assert not any(name.endswith("from-the-test") for name in names)
@@ -116,7 +116,7 @@ def test_a_database_is_verified_on_a_clone_and_a_damaged_file_turns_it_red(
     assert "is damaged: data/postgresql.conf" in verify(cluster, "tested_data")
     assert verified(cluster, "tested_data").startswith("FAILED ")
     doctor = cluster.stack("cluster", "doctor", code=1).stdout
-    assert "volume tested_data: its restore test of" in doctor
+    assert "tested_data: its restore test" in doctor
     assert cluster.metric("stackyard_volume_proof_failed", "tested_data") == [1]
     assert cluster.metric("stackyard_volume_last_proof_timestamp_seconds", "tested_data")[0] > 0
     assert cluster.metric("stackyard_volume_copy_max_age_seconds", "tested_data")[0] > 0

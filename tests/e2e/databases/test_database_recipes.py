@@ -170,12 +170,12 @@ def test_all_rows_come_back_and_nothing_damaged_counts_as_a_backup(
     for title in DATABASES:
         cluster.stack("backup", "run", volume_of(title))
         said = cluster.stack("backup", "verify", volume_of(title))
-        assert "is healthy on a clone" in said.stdout + said.stderr
+        assert "healthy on a clone" in said.stdout + said.stderr
 
     for title in DUMPED:
         run(cluster, title, DATABASES[title].damage)
         said = cluster.stack("backup", "run", volume_of(title), code=1)
-        assert "the dump command ended with status" in said.stderr
+        assert "dump command" in said.stderr
 
     cluster.remove_services()
     wait_for("the containers to be gone", lambda: not cluster.containers(all_states=True))

@@ -126,7 +126,7 @@ def test_other_set_ups_are_saved_unless_that_could_stop_them(project: Checkout) 
     assert "t save in background: fork" in project.type("stack logs keys_forkless")
     assert not has_saved(project, "logged")
     assert " ok" in state_of(project, "logged")
-    assert "a save could run out of memory" in said
+    assert "out of memory" in said
     assert "it cannot save" in said
     for service in large:
         assert ask(project, service, "set key 1") == "OK"

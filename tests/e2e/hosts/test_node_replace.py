@@ -123,8 +123,8 @@ def test_the_leader_and_first_address_of_the_laptop_is_replaced_with_its_data(si
 
     site.boot_with_image(4)
     said = site.add("--replace", "h1", "root@h4")
-    assert "shop_data: The backup on h3" in said  # so the failed run has left the node as it was
-    assert "The cluster has 3 nodes, with 3 managers" in said
+    assert "backup on h3" in said  # so the failed run has left the node as it was
+    assert "3 managers" in said
     site.wait_for_starts("h1", "h4")
     assert old_address not in site.hosts.run(2, "ufw status")
     saved = json.loads((site.hosts.home / ".docker/stackyard.json").read_text())

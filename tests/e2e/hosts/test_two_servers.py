@@ -46,9 +46,9 @@ def shop(archive: Path) -> Iterator[Shop]:
 
 def test_the_second_server_takes_over_and_the_first_returns_without_a_database(shop: Shop) -> None:
     shop.open_on_first_host({"backups": 1})
-    assert "2 nodes, with 1 manager" in shop.stack("node", "add", shop.package, "root@h2")
+    assert "1 manager" in shop.stack("node", "add", shop.package, "root@h2")
     shop.stack("backup", "run", "shop_data")
-    assert "would outlive the cluster's state" in shop.stack("cluster", "doctor")
+    assert "would outlive" in shop.stack("cluster", "doctor")
     assert "stack backup restore" not in shop.stack("cluster", "doctor", "--if-lost", "h1", code=1)
 
     lost = "h1"

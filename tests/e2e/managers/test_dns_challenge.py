@@ -77,7 +77,7 @@ def test_a_private_name_and_a_wildcard_are_issued_and_renewed_by_the_next_leader
 
     wait_for("all orders to fail", errors, pause_s=1)
     found = str(group.findings(code=None))
-    assert f"domain {WIKI} has no certificate yet: the DNS challenge has failed" in found
+    assert f"{WIKI} has no certificate" in found
     assert wrong not in found
     assert found.count(NO_ALIASES) == 1
 

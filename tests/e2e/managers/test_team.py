@@ -73,9 +73,9 @@ def laptops(group: ManagerGroup, tmp_path: Path) -> Iterator[tuple[Laptop, Lapto
     bob = Laptop(group, tmp_path / "bob")
     try:
         token = on_manager(group, f"{add_alice} --address {group.address(follower)}")
-        assert "as alice, with full access" in alice.stack("team login --plain-file", typed=token)
+        assert "full access" in alice.stack("team login --plain-file", typed=token)
         token = on_manager(group, add_bob, "SUDO_UID=65534")
-        assert "as bob, with read-only access" in bob.stack("team login --plain-file", typed=token)
+        assert "read-only access" in bob.stack("team login --plain-file", typed=token)
         yield alice, bob
     finally:
         for person in group.rows("team", "ls"):

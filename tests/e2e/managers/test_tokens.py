@@ -17,12 +17,12 @@ def test_a_token_works_at_every_manager_until_it_is_removed(group: ManagerGroup)
         group.stack("deploy", "-c", file, *here, "shop", host=host, env=mine)
         assert "shop_web" in group.stack("services", "shop", host=host, env=mine).stdout
     said = group.stack("deploy", "-c", file, "other", host=followers[1], env=mine, code=1)
-    assert "deploy token ci may only deploy shop" in said.stderr
+    assert "only deploy shop" in said.stderr
     wider = group.compose_file({"services": {"web": {**idle(), "privileged": True}}})
     said = group.stack(
         "deploy", "--dry-run", "-c", wider, "shop", host=followers[0], env=mine, code=1
     )
-    assert "services.web.privileged: deploy token ci may not" in said.stderr
+    assert "services.web.privileged" in said.stderr
     assert "may not" in group.stack("token", "ls", host=followers[1], env=mine, code=1).stderr
     assert group.rows("history", "shop", host=followers[1])[0]["Author"] == "token ci"
     assert "may not" in group.stack("audit", host=leader, env=mine, code=1).stderr

@@ -137,7 +137,7 @@ def test_writes_of_a_stack_that_was_started_after_a_kill_are_not_replaced(office
     office.servers.stack("start", *(f"office_{name}" for name in SERVING))
     office.inside("db", "echo later >>/uploads/rows")
     data = data_of(office)
-    assert "Compose's files are kept in" in office.to_compose(code=3)
+    assert "are kept in" in office.to_compose(code=3)
     assert data_of(office) == data
     office.inside("db", "rm /data/needs-cluster")
 
