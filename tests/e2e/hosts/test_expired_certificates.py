@@ -1,6 +1,7 @@
-"""`stack cluster renew` from a laptop, after two hosts with systemd and sshd have paused.
+"""`stack cluster renew` from a laptop, after three hosts with systemd and sshd have paused.
 
-The daemons and the laptop's commands share one clock, which the test moves forward.
+The daemons and the laptop's commands share one clock, which the test moves forward. There are two
+managers, since a single one renews its own certificate.
 """
 
 import re
@@ -28,7 +29,7 @@ pytestmark = [
 ]
 
 
-HOSTS = (1, 2)
+HOSTS = (1, 2, 3)
 DAY_S = 86_400
 STACK = str(Path(sys.executable).with_name("stack"))
 RENEW = "run 'stack cluster renew'"
@@ -39,13 +40,13 @@ services:
     init: true
     command: [sh, -c, "echo row >>/data/rows; exec sleep 100000"]
     volumes: [data:/data]
-    deploy: {{placement: {{constraints: [node.hostname == h2]}}}}
+    deploy: {{placement: {{constraints: [node.hostname == h3]}}}}
 volumes: {{data: {{}}}}
 """
 
 
 class Site:
-    """The manager h1, the worker h2, and the user at the laptop."""
+    """The managers h1 and h2, the worker h3, and the user at the laptop."""
 
     def __init__(self, hosts: SshHosts) -> None:
         self.hosts = hosts
@@ -57,7 +58,7 @@ class Site:
         for host in HOSTS:
             self._give_clock(host)
         logins = [f"root@h{host}" for host in HOSTS]
-        self.stack("node", "add", "--package", package, "--managers=1", "--no-encrypt", *logins)
+        self.stack("node", "add", "--package", package, "--managers=2", "--no-encrypt", *logins)
 
     def stack(self, *arguments: str, code: int = 0, **variables: str) -> str:
         settings = [f"{name}={value}" for name, value in (self._variables | variables).items()]
@@ -113,37 +114,38 @@ def site() -> Iterator[Site]:
 
 
 def test_one_command_brings_back_a_cluster_that_was_off_for_months(site: Site) -> None:
-    site.hosts.path_in(2, "/root/image.tar").write_bytes(busybox_archive())
-    site.hosts.run(2, f"docker import /root/image.tar {SMALL}")
+    site.hosts.path_in(3, "/root/image.tar").write_bytes(busybox_archive())
+    site.hosts.run(3, f"docker import /root/image.tar {SMALL}")
     file = site.hosts.home / "shop.yml"
     file.write_text(SHOP)
     site.stack("deploy", "-c", str(file), "--resolve-image", "never", "shop")
     token = site.stack("token", "create", "ci", "--stack", "shop", "--remote").split()[0]
     before = site.ready_nodes()
-    site.stop(2, 1)
-    site.hosts.run(2, "docker kill $(docker ps -q)")
+    site.stop(3, 2, 1)
+    site.hosts.run(3, "docker kill $(docker ps -q)")
     site.pass_days(120)
     site.start(*HOSTS)
 
-    for said in (site.stack("node", "ls", code=1), site.stack("-H", "ssh://root@h2", "ls", code=1)):
+    for said in (site.stack("node", "ls", code=1), site.stack("-H", "ssh://root@h3", "ls", code=1)):
         assert RENEW in said
     said = site.stack("cluster", "doctor", code=1)
     assert RENEW in said
     assert "force-new-cluster" not in said
+    assert "does not respond" not in said
     said = site.stack("ls", code=1, STACK_TOKEN=token)
     assert RENEW in said
     assert "firewall" not in said
 
-    site.hosts.run(2, "systemctl stop ssh")
-    assert "not back: h2;" in site.stack("cluster", "renew", code=1)
+    site.hosts.run(3, "systemctl stop ssh")
+    assert "not back: h3;" in site.stack("cluster", "renew", code=1)
     said = site.stack("node", "ls")
-    assert re.search(r"h2 .* Expired", said)
+    assert re.search(r"h3 .* Expired", said)
     assert RENEW in said
 
-    site.hosts.run(2, "systemctl start ssh")
+    site.hosts.run(3, "systemctl start ssh")
     site.stack("cluster", "renew")
     wait_for("the same nodes", lambda: site.ready_nodes() == before)
-    rows = site.hosts.path_in(2, "/var/lib/docker/volumes/shop_data/_data/rows")
+    rows = site.hosts.path_in(3, "/var/lib/docker/volumes/shop_data/_data/rows")
     wait_for("the database to start with its data", lambda: rows.read_text().count("row") > 1)
     audit = site.stack("audit")
     assert "cluster renew" in audit
