@@ -1,20 +1,24 @@
 """Finds the messages in the source."""
 
 import ast
-from collections.abc import Iterator
+import functools
 from pathlib import Path
+
+from tests.architecture.source_trees import nodes_of, tree_of
 
 ROOT = Path(__file__).parents[2]
 
 
-def messages() -> Iterator[tuple[str, str]]:
-    """Yield the string literals that have a space. Others are keys and names, which must stay."""
+@functools.cache
+def messages() -> tuple[tuple[str, str], ...]:
+    """Return the string literals that have a space. Others are keys and names, which must stay."""
+    found = []
     for path in source_files("stack/**/*.py", "cluster/**/*.py"):
-        nodes = list(ast.walk(ast.parse((ROOT / path).read_text())))
+        nodes = nodes_of(tree_of(ROOT / path))
         docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
-        for node in nodes:
-            if isinstance(node, ast.Constant) and node not in docstrings and _is_text(node.value):
-                yield f"{path}:{node.lineno}", str(node.value)
+        texts = (node for node in nodes if isinstance(node, ast.Constant) and _is_text(node.value))
+        found += ((f"{path}:{n.lineno}", str(n.value)) for n in texts if n not in docstrings)
+    return tuple(found)
 
 
 def source_files(*patterns: str) -> list[str]:

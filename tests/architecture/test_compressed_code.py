@@ -6,10 +6,14 @@ from pathlib import Path
 
 import pytest
 
+from tests.architecture.source_trees import nodes_of, tree_of
+
 ROOT = Path(__file__).parents[2]
 SOURCES = ("stack", "cluster", "tools")
 COMPREHENSIONS = (ast.ListComp, ast.SetComp, ast.DictComp, ast.GeneratorExp)
 STATEMENTS_OF_FACT = ("is_", "has_", "was_", "are_", "may_", "can_")
+PLAIN = {ast.Name, ast.Constant, ast.Attribute, ast.Call}
+"""Most nodes are of these kinds, which are no compressed form themselves."""
 MOST_LOOPS = 2
 
 
@@ -67,12 +71,14 @@ def faults_of(node: ast.AST) -> Iterator[str]:
     ],
 )
 def test_the_search_tells_compressed_forms_from_plain_ones(code: str, count: int) -> None:
-    assert len([fault for node in ast.walk(ast.parse(code)) for fault in faults_of(node)]) == count
+    assert len([fault for node in nodes_of(ast.parse(code)) for fault in faults_of(node)]) == count
 
 
 def test_the_source_has_no_compressed_form() -> None:
     found = []
     for file in sorted(file for top in SOURCES for file in (ROOT / top).rglob("*.py")):
-        for node in ast.walk(ast.parse(file.read_text())):
+        for node in nodes_of(tree_of(file)):
+            if type(node) in PLAIN:
+                continue
             found += (f"{file.relative_to(ROOT)}:{node.lineno}: {one}" for one in faults_of(node))
     assert not found, "docs/style.md has the plain forms:\n" + "\n".join(found)

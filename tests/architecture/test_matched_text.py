@@ -18,6 +18,7 @@ import pytest
 from stack.engine_api import rollout_rules
 from stack.engine_api.conditions import ReasonCode
 from stack.engine_api.task_reasons import TaskReason
+from tests.architecture.source_trees import nodes_of, tree_of
 
 ROOT = Path(__file__).parents[2]
 INSTALLATION = "cluster/daemon/install/installation.py"
@@ -44,11 +45,12 @@ class Module(NamedTuple):
 @functools.cache
 def modules() -> list[Module]:
     files = sorted((*ROOT.glob("stack/**/*.py"), *ROOT.glob("cluster/**/*.py")))
-    return [module_of(str(file.relative_to(ROOT)), file.read_text()) for file in files]
+    return [
+        module_of(str(file.relative_to(ROOT)), file.read_text(), tree_of(file)) for file in files
+    ]
 
 
-def module_of(path: str, code: str) -> Module:
-    tree = ast.parse(code)
+def module_of(path: str, code: str, tree: ast.Module) -> Module:
     head = " ".join((ast.get_docstring(tree) or "").split())
     return Module(path, code, head, matched_words(tree))
 
@@ -89,7 +91,7 @@ def literals(node: ast.expr, values: dict[str, ast.expr]) -> Iterator[str]:
 
 def matched_words(tree: ast.Module) -> set[str]:
     """Return the literal words for which a module searches some text."""
-    nodes = list(ast.walk(tree))
+    nodes = nodes_of(tree)
     constants: dict[str, ast.expr] = {}
     for statement in tree.body:
         match statement:
@@ -133,7 +135,7 @@ def searched_words(nodes: Iterable[ast.AST], values: dict[str, ast.expr]) -> Ite
     ],
 )
 def test_the_search_finds_the_usual_ways_to_match_words(code: str, words: set[str]) -> None:
-    assert module_of("example.py", code).matched == words
+    assert module_of("example.py", code, ast.parse(code)).matched == words
 
 
 def test_a_module_that_matches_words_says_whose_they_are() -> None:

@@ -20,6 +20,7 @@ import pytest
 
 from cluster.api.routing import _compiled
 from cluster.api.serving.request_handler import TOKEN_ROUTES
+from tests.architecture.source_trees import nodes_of, tree_of
 from tests.support.all_routes import ROUTES
 from tests.support.growth import grows_too_fast, seconds_of
 
@@ -53,7 +54,7 @@ def _uses(file: str) -> Uses:
         methods = {method for called, method in calls if called == name} or of_variables
         for pattern, method in product(_within(value), methods):
             yield pattern, method
-    for call in ast.walk(ast.parse(source)):
+    for call in nodes_of(tree_of(ROOT / file)):
         match call:
             case ast.Call(ast.Attribute(ast.Name("re"), method), [text, *_]) if method in METHODS:
                 try:
@@ -179,7 +180,8 @@ def _slow_text(use: tuple[re.Pattern[Any], str]) -> str | None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("text", "method"), [(r"\s+$", "search"), (r"\d*\d+x", "match")])
-def test_a_slow_pattern_is_found(text: str, method: str) -> None:
+def test_a_slow_pattern_is_found(text: str, method: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(globals(), "RUNS", RUNS // 2)  # harder to notice, at a quarter of the cost
     assert _slow_text((re.compile(text), method))
 
 

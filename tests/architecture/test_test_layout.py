@@ -1,20 +1,24 @@
 """The contracts for the imports of tests and tools, which are no packages for import-linter."""
 
 import ast
+import re
 from pathlib import Path
 
 from tools.checks.check_command import python_programs
 from tools.checks.engine_parts import PARTS
 from tools.lab.host import ROOT
 
+IMPORT = re.compile(
+    r"^ *(?:lazy )?(from tests[\w.]* import (?:\([^)]*\)|[\w, *]+)|import tests\b[\w., ]*)",
+    re.MULTILINE,
+)
+
 
 def imported_from_tests(path: Path) -> list[str]:
     """Return the full names of all that a file imports from `tests`."""
-    source = path.read_text()
-    if " tests" not in source:
-        return []
+    statements = "\n".join(IMPORT.findall(path.read_text()))  # to parse all tests takes seconds
     names = []
-    for node in ast.walk(ast.parse(source)):
+    for node in ast.parse(statements).body:
         if isinstance(node, ast.Import):
             names += [alias.name for alias in node.names]
         elif isinstance(node, ast.ImportFrom):

@@ -7,6 +7,8 @@ from pathlib import Path
 
 import grimp
 
+from tests.architecture.source_trees import tree_of
+
 ROOT = Path(__file__).parents[2]
 SOURCES = ("stack", "cluster")
 FORBIDDEN_NAMES = {"utils", "helpers", "common", "misc", "base", "manager"}
@@ -50,9 +52,7 @@ def test_the_architecture_page_names_each_package_directly_below_the_two_roots()
 
 
 def test_a_module_begins_with_a_docstring() -> None:
-    silent = [
-        _relative(path) for path in _modules() if not ast.get_docstring(ast.parse(path.read_text()))
-    ]
+    silent = [_relative(path) for path in _modules() if not ast.get_docstring(tree_of(path))]
     assert not silent, f"begin these with one sentence that says what the module does: {silent}"
 
 
@@ -83,7 +83,7 @@ def test_a_feature_assigns_to_no_member_of_the_core() -> None:
     assigned = [
         f"{_relative(path)}: {ast.unparse(target)}"
         for path in setups
-        for statement in ast.walk(ast.parse(path.read_text()))
+        for statement in ast.walk(tree_of(path))
         if isinstance(statement, ast.Assign)
         for target in statement.targets
         if ast.unparse(target).startswith(("node.", "manager."))

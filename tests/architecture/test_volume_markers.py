@@ -6,6 +6,7 @@ import re
 from stack.engine_api import volume_markers
 from stack.engine_api.volume_markers import MARKERS, Place, marker_beside
 from tests.architecture.source_messages import ROOT, source_files
+from tests.architecture.source_trees import nodes_of, tree_of
 
 OWNER = "stack/engine_api/volume_markers.py"
 MARKER = re.compile(r"(^|[/ ])\.stackyard-|(user|trusted)\.stackyard\.")
@@ -26,9 +27,9 @@ def is_marker(text: str) -> bool:
     return MARKER.search(outside_of_opt) is not None or text in NAMES.values()
 
 
-def literals(source: str) -> list[str]:
+def literals(path: str) -> list[str]:
     """Return the texts in a module, without its docstrings."""
-    nodes = list(ast.walk(ast.parse(source)))
+    nodes = nodes_of(tree_of(ROOT / path))
     docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
     constants = (node for node in nodes if isinstance(node, ast.Constant))
     return [one.value for one in constants if isinstance(one.value, str) and one not in docstrings]
@@ -40,7 +41,7 @@ def test_no_other_module_names_a_marker() -> None:
         source = (ROOT / path).read_text()
         may_have_one = "stackyard" in source or any(name in source for name in NAMES.values())
         if path != OWNER and may_have_one:
-            found |= {(path, text) for text in literals(source) if is_marker(text)}
+            found |= {(path, text) for text in literals(path) if is_marker(text)}
     assert found == OF_OTHER_PLACES
 
 

@@ -24,6 +24,9 @@ from _pytest.config import create_terminal_writer
 MOST_TOGETHER = 30
 """Tests of one file that a process takes at once; fixtures of a file are made for each share."""
 
+IN_ONE_SHARE = "tests/architecture/"
+"""These tests share the parsed source, which each process would have to parse for itself."""
+
 TOLD_S = 0.5  # a setup or teardown that passes is only reported if it takes so long
 NUMBER_BYTES = 4
 
@@ -76,9 +79,11 @@ def pytest_runtestloop(session: pytest.Session) -> bool | None:
 
 
 def shares_of(items: Sequence[pytest.Item]) -> list[list[pytest.Item]]:
-    """Divide tests into shares, each of one file."""
-    shares = []
-    for _, group in itertools.groupby(items, key=lambda item: item.path):
+    """Divide tests into shares, each of one file, except for the first."""
+    together = [item for item in items if item.nodeid.startswith(IN_ONE_SHARE)]
+    others = (item for item in items if not item.nodeid.startswith(IN_ONE_SHARE))
+    shares = [together]
+    for _, group in itertools.groupby(others, key=lambda item: item.path):
         tests = list(group)
         shares += [tests[i : i + MOST_TOGETHER] for i in range(0, len(tests), MOST_TOGETHER)]
     return shares
