@@ -28,7 +28,7 @@ class OpenFiles(NamedTuple):
 def find_open_files() -> OpenFiles:
     """Look at all processes."""
     files = OpenFiles(set(), set())
-    for process_id in filter(bytes.isdigit, os.listdir(b"/proc")):  # noqa: PTH208 - for speed
+    for process_id in _process_ids():
         with contextlib.suppress(OSError):  # the process has ended
             # Descriptors come first, as a file may be mapped and closed meanwhile.
             files.writable.update(_written_inodes(b"/proc/" + process_id))
@@ -39,6 +39,10 @@ def find_open_files() -> OpenFiles:
                 if permission == b"w":
                     files.mapped.add(int(inode))
     return files
+
+
+def _process_ids() -> list[bytes]:
+    return list(filter(bytes.isdigit, os.listdir(b"/proc")))  # noqa: PTH208 - for speed
 
 
 def _written_inodes(process: bytes) -> list[int]:

@@ -80,7 +80,5 @@ def size_bytes() -> int:
 
 
 @pytest.fixture
-def days(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> Days:
-    # No power fails here, and each of the many runs would wait for all that the machine writes.
-    monkeypatch.setattr("cluster.system.libc.syncfs", lambda *_: None)
+def days(lab: Lab) -> Days:
     return Days(lab)

@@ -2,6 +2,8 @@
 
 import asyncio
 import os
+import time
+from collections.abc import Awaitable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -125,10 +127,17 @@ class Lab:
 
     async def run_now(self, name: str = "data") -> None:
         """Back up as a user asks for it, while the nodes report."""
-        running = asyncio.ensure_future(self.runs.run_now([name], self.said.append))
-        while not (await asyncio.wait([running], timeout=0.05))[0]:
+        await self.reporting(self.runs.run_now([name], self.said.append))
+
+    async def reporting(self, work: Awaitable[None]) -> None:
+        """Run work of the leader while the nodes report, more rarely on a busy machine."""
+        running = asyncio.ensure_future(work)
+        pause_s = 0.02
+        while not (await asyncio.wait([running], timeout=pause_s))[0]:
+            began_s = time.monotonic()
             await self.report()
-        await self.report()  # of what the run has removed at its end
+            pause_s = min(0.02 + 10 * (time.monotonic() - began_s), 0.5)
+        await self.report()  # of what the work has removed at its end
         running.result()
 
     def backups(self, name: str = "data") -> list[tuple[str, VolumeBackup]]:

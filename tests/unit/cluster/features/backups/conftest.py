@@ -23,7 +23,11 @@ def size_bytes() -> int:
 
 
 @pytest.fixture
-async def lab(tmp_path: Path, names: tuple[str, ...], size_bytes: int) -> AsyncIterator[Lab]:
+async def lab(
+    tmp_path: Path, names: tuple[str, ...], size_bytes: int, monkeypatch: pytest.MonkeyPatch
+) -> AsyncIterator[Lab]:
+    # No power fails here, and each run would write out all that the machine has written.
+    monkeypatch.setattr("cluster.system.libc.syncfs", lambda *_: None)
     lab = Lab(tmp_path, names, size_bytes)
     async with connected(lab.requests, lab.nodes.values()) as lab.addr:
         yield lab

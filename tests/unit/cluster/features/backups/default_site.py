@@ -1,6 +1,5 @@
 """Gives the lab of `backup_lab` a stack whose file says nothing about backups."""
 
-import asyncio
 from collections.abc import Coroutine
 from functools import partial
 from typing import Any
@@ -85,11 +84,7 @@ class DefaultSite:
 
     async def reporting(self, work: Coroutine[Any, Any, None]) -> None:
         """Run work of the leader while the nodes report."""
-        running = asyncio.ensure_future(work)
-        while not (await asyncio.wait([running], timeout=0.02))[0]:
-            await self.lab.report()
-        await self.lab.report()
-        running.result()
+        await self.lab.reporting(work)
 
     def set_nodes(self, names: str, state: str) -> None:
         for name in names:

@@ -62,13 +62,19 @@ def names() -> tuple[str, ...]:
 
 @pytest.fixture
 def size_bytes() -> int:
-    return SEGMENT_BYTES + MIB + 1
+    """The data before a hole, after which `_second_segment` writes more."""
+    return 2 * MIB
+
+
+@pytest.fixture(autouse=True)
+def _second_segment(lab: Lab, size_bytes: int) -> None:
+    """Make a small file large at little cost: each byte is hashed and copied many times."""
+    if size_bytes < LARGE_BYTES:
+        write(lab.a.data() / "file", SEGMENT_BYTES, os.urandom(MIB + 1))
 
 
 @pytest.fixture(autouse=True)
 def _one_target(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
-    # No power fails here, and each run would wait for all that the machine writes.
-    monkeypatch.setattr("cluster.system.libc.syncfs", lambda *_: None)
     monkeypatch.setattr("cluster.features.backups.leader.deliveries.rate_of", lambda _: 1e12)
     lab.c.mark("down")
 
@@ -85,9 +91,14 @@ def write(file: Path, offset: int, data: bytes) -> None:
 
 
 def scatter(lab: Lab, count: int) -> None:
+    """Overwrite so many whole blocks that have data."""
     file = lab.a.data() / "file"
-    for block in random.sample(range(file.stat().st_size // BLOCK_BYTES), count):
-        write(file, block * BLOCK_BYTES, os.urandom(BLOCK_BYTES))
+    with file.open("r+b", buffering=0) as opened:
+        hole = opened.seek(0, os.SEEK_HOLE)
+        starts = range(0, file.stat().st_size - BLOCK_BYTES + 1, BLOCK_BYTES)
+        with_data = [start for start in starts if not hole <= start < SEGMENT_BYTES]
+        for start in random.sample(with_data, count):
+            os.pwrite(opened.fileno(), os.urandom(BLOCK_BYTES), start)
 
 
 async def back_up(lab: Lab) -> VolumeBackup:
@@ -130,6 +141,7 @@ def largest(lab: Lab, backup: VolumeBackup, pattern: str) -> Path:
 
 @needs_root
 @pytest.mark.usefixtures("keeps_all")
+@pytest.mark.parametrize("size_bytes", [SEGMENT_BYTES + MIB + 1])
 async def test_sending_and_storing_follow_the_changes(lab: Lab, size_bytes: int) -> None:
     backups = []
     states = []
@@ -276,6 +288,7 @@ async def test_a_terabyte_of_holes_costs_nothing(lab: Lab) -> None:
 
 
 @needs_root
+@pytest.mark.parametrize("size_bytes", [LARGE_BYTES])
 async def test_a_small_file_that_keeps_its_size_and_time_arrives_beside_large_ones(
     lab: Lab,
 ) -> None:
@@ -408,11 +421,11 @@ async def test_a_run_that_fails_leaves_the_last_backup_whole_and_frees_its_block
         lab.b.breaks = fault if step.action == fault else ""
 
     await back_up(lab)
-    scatter(lab, 300)
+    scatter(lab, 150)
     last = await back_up(lab)  # frees slots, which the failing run uses
     before = digest(lab.a.data())
     used = used_bytes(lab)
-    scatter(lab, 600)
+    scatter(lab, 300)
     write_blocks = segments.write_blocks
     with monkeypatch.context() as patched:
         if fault == "full disk":

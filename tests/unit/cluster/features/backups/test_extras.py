@@ -177,10 +177,7 @@ async def test_extra_backups_give_way_to_a_restore_and_to_growing_data(
 async def test_a_manual_backup_keeps_its_whole_run(lab: Lab, days: Days, monkeypatch) -> None:
     async def run_manual() -> None:
         pinned = PinnedRuns(lab.store, lab.runs, days, lab.new_id)
-        running = asyncio.ensure_future(pinned.run_manual(["data"], None, lab.said.append))
-        while not (await asyncio.wait([running], timeout=0.02))[0]:
-            await lab.report()
-        running.result()
+        await lab.reporting(pinned.run_manual(["data"], None, lab.said.append))
 
     deploy_stack(lab, keep_days=0)
     write_texts(lab, "asked for")

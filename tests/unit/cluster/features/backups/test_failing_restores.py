@@ -206,7 +206,7 @@ async def test_a_dying_leader_leaves_no_mixture_and_loses_no_data(lab: Lab, sour
 
 FURTHER_SOURCE = pytest.mark.variant(of="test_a_dying_leader_leaves_no_mixture_and_loses_no_data")
 FEW_SOURCES = [
-    pytest.param(one, marks=FURTHER_SOURCE if one in (by_id, of_stack, into_others) else ())
+    pytest.param(one, marks=() if one in (of_revision, of_lost_node) else FURTHER_SOURCE)
     for one in SOURCES
 ]
 

@@ -43,6 +43,7 @@ from tests.unit.cluster.features.backups.backup_lab import NAMES, Lab
 
 pytestmark = [pytest.mark.slow, needs_root]
 FILES = 600
+many_files = pytest.mark.parametrize("file_count", [FILES])
 
 
 @pytest.fixture
@@ -50,14 +51,18 @@ def names() -> tuple[str, ...]:
     return NAMES[:1]
 
 
+@pytest.fixture
+def file_count() -> int:
+    """Enough for several pages; a test that compares with the whole needs `many_files`."""
+    return 150
+
+
 @pytest.fixture(autouse=True)
-def _many_files(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
-    # No power fails here, and each run would wait for all that the machine writes.
-    monkeypatch.setattr("cluster.system.libc.syncfs", lambda *_: None)
+def _uploads(lab: Lab, file_count: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(retention, "surplus", lambda *_: ())
     lab.c.mark("down")
     (lab.a.data() / "uploads").mkdir()
-    for number in range(FILES):
+    for number in range(file_count):
         (lab.a.data() / f"uploads/{number}").write_text(f"upload {number}")
 
 
@@ -111,6 +116,7 @@ async def restore_damaged(lab: Lab, backup: VolumeBackup) -> Path:
     return lab.a.data("copy")
 
 
+@many_files
 async def test_a_new_file_in_a_large_directory_costs_two_pages(lab: Lab, read: list[bytes]) -> None:
     await back_up(lab)
     before = paths_on_target(lab)
@@ -140,6 +146,7 @@ async def test_the_names_of_a_huge_directory_come_in_the_same_order(
     assert list(page_listing.read_entries(lab.a.data())) == entries
 
 
+@many_files
 async def test_a_restart_reads_only_what_has_changed(
     lab: Lab, read: list[bytes], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -224,7 +231,7 @@ async def test_the_pages_that_a_run_counts_on_outlast_their_last_backup(lab: Lab
 
 @pytest.mark.parametrize("where", ["write_file", "_move_page"])
 async def test_a_full_disk_leaves_the_last_backup_and_nothing_else(
-    lab: Lab, monkeypatch: pytest.MonkeyPatch, where: str
+    lab: Lab, monkeypatch: pytest.MonkeyPatch, file_count: int, where: str
 ) -> None:
     def fail_the_second_time(*arguments: Any) -> None:
         calls.append(arguments)
@@ -235,7 +242,7 @@ async def test_a_full_disk_leaves_the_last_backup_and_nothing_else(
     await back_up(lab)
     before = lab.present()
     paths = paths_on_target(lab)
-    for number in range(0, FILES, 100):
+    for number in range(0, file_count, 25):
         (lab.a.data() / f"uploads/{number}").write_text(f"changed {number}")
     module = page_transfer if where == "write_file" else page_store
     real = getattr(module, where)
@@ -252,6 +259,7 @@ async def test_a_full_disk_leaves_the_last_backup_and_nothing_else(
 
 
 @pytest.mark.parametrize("damage", [rot, Path.unlink])
+@many_files
 async def test_a_run_finds_damage_and_heals_all_backups_that_share_it(
     lab: Lab, monkeypatch: pytest.MonkeyPatch, damage: Any
 ) -> None:

@@ -1,8 +1,6 @@
 """Pinned backups outlast later runs, a full disk and a move, for the stated time and no longer."""
 
 import asyncio
-from collections.abc import Coroutine
-from typing import Any
 
 import pytest
 
@@ -36,22 +34,13 @@ def pinned(lab: Lab, days: Days) -> PinnedRuns:
     return PinnedRuns(lab.store, lab.runs, days, lab.new_id)
 
 
-async def reporting(lab: Lab, work: Coroutine[Any, Any, None]) -> None:
-    """Run work of the leader while the nodes report."""
-    running = asyncio.ensure_future(work)
-    while not (await asyncio.wait([running], timeout=0.02))[0]:
-        await lab.report()
-    await lab.report()
-    running.result()
-
-
 @needs_root
 @pytest.mark.slow
 @pytest.mark.parametrize(("keep_s", "kept_days"), [(None, 7), (2 * 24 * 3600, 2)])
 async def test_a_manual_backup_is_kept_for_the_stated_time(
     lab: Lab, days: Days, pinned: PinnedRuns, keep_s: int | None, kept_days: int
 ) -> None:
-    await reporting(lab, pinned.run_manual(["data"], keep_s, lab.said.append))
+    await lab.reporting(pinned.run_manual(["data"], keep_s, lab.said.append))
     until = lab.said[-1].removeprefix("the backup is kept until ")
     await days.run(0)
     await days.run(kept_days - 1)
@@ -74,7 +63,7 @@ async def test_a_manual_backup_is_kept_for_the_stated_time(
 async def test_a_pinned_backup_stays_on_a_node_that_gets_no_new_ones(
     lab: Lab, days: Days, pinned: PinnedRuns
 ) -> None:
-    await reporting(lab, pinned.run_manual(["data"], None, lab.said.append))
+    await lab.reporting(pinned.run_manual(["data"], None, lab.said.append))
     await days.run(0)
     lab.ask("node.hostname!=b", backups=1, keep_days=0)
     await days.run(1)
@@ -88,11 +77,11 @@ async def test_a_backup_that_cannot_be_kept_says_so_or_is_refused(
 ) -> None:
     obstacle = "already has 1 manual backups"
     monkeypatch.setattr(pins, "MOST_MANUAL_BACKUPS", 1)
-    await reporting(lab, pinned.run_manual(["data"], None, lab.said.append))
+    await lab.reporting(pinned.run_manual(["data"], None, lab.said.append))
     before = pins_in(lab.store.view())
     with pytest.raises(FailedPrecondition, match=obstacle):
         await pinned.run_manual(["data"], 60, lab.said.append)
-    await reporting(lab, pinned.run_manual(["data"], None, lab.said.append))
+    await lab.reporting(pinned.run_manual(["data"], None, lab.said.append))
     assert lab.said[-1].startswith("warning: the next backup may replace this one")
     assert obstacle in lab.said[-1]
     assert pins_in(lab.store.view()) == before
@@ -108,10 +97,10 @@ async def test_a_revision_gets_back_the_moment_of_its_pin_though_one_volume_has_
     then = lab.present()
     releases = ReleaseBackups(lab.store, lab.runs, days)
     volumes = release_volumes(lab.store.view(), ["data"], ())
-    await reporting(lab, releases.back_up(REVISION, volumes, "deploy", "p", print))
+    await lab.reporting(releases.back_up(REVISION, volumes, "deploy", "p", print))
     (lab.a.data("logs") / "later").write_text("a row")
     await days.run(0, changes=False)
-    await reporting(lab, releases.back_up(REVISION, volumes, "rollback", "undo", print))
+    await lab.reporting(releases.back_up(REVISION, volumes, "rollback", "undo", print))
     now = lab.present()
     for pin_id, expected in (("p", then), ("undo", now)):
         target = Target(REVISION, pins.find_pin(lab.store.view(), pin_id))

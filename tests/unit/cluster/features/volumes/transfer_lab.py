@@ -104,6 +104,7 @@ class Lab:
 @pytest.fixture
 async def lab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Lab]:
     monkeypatch.setattr(transfers, "REPORTING_S", 0)  # these nodes send no reports
+    monkeypatch.setattr("cluster.system.libc.syncfs", lambda *_: None)  # no power fails here
     lab = Lab(tmp_path)
     async with running(lab):
         yield lab
