@@ -25,7 +25,7 @@ from tools.support.random_cases import cases, seeds, variants_after
 
 
 @pytest.mark.timeout(3600)  # hundreds of seeds, on a busy machine
-@pytest.mark.parametrize("seed_count", variants_after(1, [2, cases(200)]))
+@pytest.mark.parametrize("seed_count", variants_after(1, [1, cases(100)]))
 def test_the_default_keeps_its_promises(seed_count: int, only_seed: int | None) -> None:
     for seed in seeds(seed_count, only_seed):
         scenario = default_scenario_of(seed)

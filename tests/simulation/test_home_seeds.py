@@ -34,7 +34,7 @@ MUST_HAPPEN = (
 
 
 @pytest.mark.timeout(3600)  # a thousand seeds, on a busy machine
-@pytest.mark.parametrize("seed_count", variants_after(1, [5, SEEDS]))
+@pytest.mark.parametrize("seed_count", variants_after(1, [2, SEEDS]))
 def test_no_service_starts_without_its_data(seed_count: int, only_seed: int | None) -> None:
     seen: Counter[str] = Counter()
     for seed in seeds(seed_count, only_seed):
@@ -93,7 +93,7 @@ BUGS = (
 )
 
 
-@pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.put_in.__name__)
+@pytest.mark.parametrize("bug", variants_after(1, BUGS), ids=lambda bug: bug.put_in.__name__)
 def test_the_simulation_finds_a_bug(bug: Bug) -> None:
     for choice in range(BUDGET):
         scenario = Scenario(bug.project, (Step("update"), Step(bug.step, choice)))

@@ -17,7 +17,7 @@ from cluster.model.tasks.task import Task
 from cluster.model.units import SECOND_NS
 from tests.support.cluster_model import Behaviour, ClusterModel, one_task_runs_per_slot
 from tools.support.builders import make_cluster, make_node, make_service
-from tools.support.random_cases import cases, seeds, slow_after, variants_after
+from tools.support.random_cases import cases, seeds, variants_after
 
 BEHAVIOURS = {
     "bad": Behaviour(crash_after_s=0.3),
@@ -105,13 +105,17 @@ COURSES: dict[str, tuple[Service, Course]] = {
     "global job": (make_service("web", image="batch", job=GlobalJobMode()), to_image("batch2")),
 }
 
+FEW_STEPS = 4
+"""Unless all cases are asked for, each course tries so many steps, and other ones than the next."""
+
 
 @pytest.mark.parametrize("name", COURSES)
-@pytest.mark.parametrize("gap_s", slow_after(1, [0.7, 0]))
+@pytest.mark.parametrize("gap_s", variants_after(1, [0.7, 0]))
 def test_a_new_leader_at_any_step_reaches_the_same_state(name: str, gap_s: float) -> None:
     undisturbed = ending(name)
     steps = round(COURSE_S / STEP_S)
-    for step in range(0, steps, steps // cases(steps)):
+    stride = 1 if cases(steps) == steps else steps // FEW_STEPS
+    for step in range(list(COURSES).index(name) % stride, steps, stride):
         ended = ending(name, (step * STEP_S, gap_s))
         assert ended == undisturbed, f"new leader at step {step}"
 

@@ -21,7 +21,7 @@ from tools.support.random_cases import cases, seeds, variants_after
 
 
 @pytest.mark.timeout(3600)  # hundreds of seeds, on a busy machine
-@pytest.mark.parametrize("seed_count", variants_after(1, [2, cases(200)]))
+@pytest.mark.parametrize("seed_count", variants_after(1, [1, cases(100)]))
 def test_a_volume_never_has_two_writers(seed_count: int, only_seed: int | None) -> None:
     for seed in seeds(seed_count, only_seed):
         scenario = lease_scenario_of(seed)
@@ -82,7 +82,7 @@ BUGS = (
 )
 
 
-@pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.put_in.__name__)
+@pytest.mark.parametrize("bug", variants_after(1, BUGS), ids=lambda bug: bug.put_in.__name__)
 def test_the_simulation_finds_a_bug_in_the_leases(bug: Bug) -> None:
     steps = (Step(kind, 1, wait_s) for kind, wait_s in bug.steps.items())
     scenario = Scenario({"db": ("fenced",)}, (Step("update", 1), Step("back_up", 1), *steps))

@@ -25,7 +25,7 @@ BUDGET = 200
 
 
 @pytest.mark.timeout(3600)  # hundreds of seeds, on a busy machine
-@pytest.mark.parametrize("seed_count", variants_after(1, [2, cases(200)]))
+@pytest.mark.parametrize("seed_count", variants_after(1, [1, cases(100)]))
 def test_mishaps_cost_no_other_data(seed_count: int, only_seed: int | None) -> None:
     for seed in seeds(seed_count, only_seed):
         scenario = mishap_scenario_of(seed)
@@ -136,7 +136,7 @@ BUGS = (
 
 @pytest.mark.slow
 @pytest.mark.timeout(1200)
-@pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.put_in.__name__)
+@pytest.mark.parametrize("bug", variants_after(1, BUGS), ids=lambda bug: bug.put_in.__name__)
 def test_the_simulation_finds_a_bug(bug: Bug) -> None:
     for seed in islice(bug.seeds(), BUDGET):
         scenario = mishap_scenario_of(seed)

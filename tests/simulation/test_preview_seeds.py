@@ -13,7 +13,7 @@ from tests.simulation.data_ledger import Violation
 from tests.simulation.data_owners import EARLY_REMOVAL, HALF_FILLED, OTHERS_DATA, SHARED_DATA
 from tests.simulation.data_previews import PreviewSimulation, preview_scenario_of
 from tests.simulation.data_simulation import failure_of, story_of
-from tools.support.random_cases import cases, seeds, slow_after
+from tools.support.random_cases import cases, seeds, variants_after
 
 FEW_SEEDS = 3
 SEEDS = cases(30)
@@ -22,8 +22,9 @@ BUDGET = 300
 MUST_HAPPEN = ("fills", "fills that fail", "filled volumes judged", "volumes of previews removed")
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(3600)
-@pytest.mark.parametrize("seed_count", slow_after(0, [FEW_SEEDS, SEEDS]))
+@pytest.mark.parametrize("seed_count", variants_after(1, [FEW_SEEDS, SEEDS]))
 def test_previews_keep_to_their_own_data(seed_count: int, only_seed: int | None) -> None:
     seen: Counter[str] = Counter()
     for seed in seeds(seed_count, only_seed):

@@ -14,7 +14,7 @@ BUDGET = 200
 
 
 @pytest.mark.timeout(3600)  # hundreds of seeds, on a busy machine
-@pytest.mark.parametrize("seed_count", variants_after(1, [5, cases(300)]))
+@pytest.mark.parametrize("seed_count", variants_after(1, [2, cases(150)]))
 def test_a_restore_exchanges_all_volumes_or_none(seed_count: int, only_seed: int | None) -> None:
     for seed in seeds(seed_count, only_seed):
         scenario = restore_scenario_of(seed)

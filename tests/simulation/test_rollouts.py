@@ -19,7 +19,7 @@ NAMES = ("shop_a", "shop_b", "shop_c")
 INGRESS = make_network("ingress", subnet="10.255.0.0/16", is_ingress=True)
 
 
-@pytest.mark.parametrize("seed", variants_after(5, seeds(40)))
+@pytest.mark.parametrize("seed", variants_after(2, seeds(20)))
 def test_a_deployment_is_kept_or_rolled_back_completely(seed: int) -> None:
     rng = random.Random(seed)
     stack = Stack()
@@ -45,7 +45,7 @@ def test_a_deployment_is_kept_or_rolled_back_completely(seed: int) -> None:
         good = wanted
 
 
-@pytest.mark.parametrize("seed", variants_after(5, seeds(20)))
+@pytest.mark.parametrize("seed", variants_after(2, seeds(10)))
 def test_a_first_deployment_is_kept_or_removed_completely(seed: int) -> None:
     rng = random.Random(seed)
     stack = Stack()

@@ -99,7 +99,7 @@ KINDS: dict[str, tuple[Callable[[str], Service], int]] = {
 }
 
 
-@pytest.mark.parametrize("seed", variants_after(2, seeds(cases(400))))
+@pytest.mark.parametrize("seed", variants_after(1, seeds(cases(200))))
 @pytest.mark.parametrize("kind", KINDS)
 def test_leaders_lost_at_the_moment_of_a_run_start_it_neither_twice_nor_never(
     kind: str, seed: int

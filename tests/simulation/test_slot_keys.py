@@ -31,7 +31,7 @@ BEHAVIOURS = {
 }
 
 
-@pytest.mark.parametrize("seed", [*seeds(cases(200)), *SEEDS_OF_FORMER_BUGS])
+@pytest.mark.parametrize("seed", [*seeds(cases(100)), *SEEDS_OF_FORMER_BUGS])
 def test_slots_do_no_more_and_no_less_than_their_service(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

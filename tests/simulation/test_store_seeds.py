@@ -10,13 +10,14 @@ from cluster.raft.ready import SoftState
 from cluster.replication.driver import Driver
 from cluster.replication.replicated_store import ReplicatedStore
 from tests.simulation.store_simulation import SimulatedStorage, StoreSimulation
-from tools.support.random_cases import cases, seeds
+from tools.support.random_cases import cases, seeds, variants_after
 
 SEEDS = cases(60)
 
 
-def test_every_history_is_linearizable(only_seed: int | None) -> None:
-    for seed in seeds(SEEDS, only_seed):
+@pytest.mark.parametrize("seed_count", variants_after(1, [3, SEEDS]))
+def test_every_history_is_linearizable(seed_count: int, only_seed: int | None) -> None:
+    for seed in seeds(seed_count, only_seed):
         run(seed)
 
 
@@ -106,15 +107,18 @@ def disk_errors_of_received_snapshots_are_ignored(monkeypatch: pytest.MonkeyPatc
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "break_it",
-    [
-        updates_are_acknowledged_at_once,
-        leaders_read_what_they_have,
-        followers_do_not_wait,
-        lost_changes_count_as_made,
-        disks_forget,
-        cancellations_are_lost,
-        disk_errors_of_received_snapshots_are_ignored,
-    ],
+    variants_after(
+        2,
+        [
+            updates_are_acknowledged_at_once,
+            leaders_read_what_they_have,
+            followers_do_not_wait,
+            lost_changes_count_as_made,
+            disks_forget,
+            cancellations_are_lost,
+            disk_errors_of_received_snapshots_are_ignored,
+        ],
+    ),
     ids=lambda value: value.__name__,
 )
 def test_the_simulation_finds_an_inserted_bug(

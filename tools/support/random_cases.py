@@ -50,8 +50,8 @@ def seed_range(text: str) -> range:
         raise argparse.ArgumentTypeError(f"{text!r}: a seed, or a range like 0..9999") from None
 
 
-def variants_after(count: int, all_seeds: Iterable[int]) -> list[object]:
-    """Do as `slow_after` for the seeds of a test, but leave the later ones out of `.ci/run` too."""
-    listed = list(all_seeds)
-    marks = [pytest.mark.slow, pytest.mark.variant(of="its first seeds")]
-    return [*listed[:count], *(pytest.param(seed, marks=marks) for seed in listed[count:])]
+def variants_after(count: int, values: Iterable[object]) -> list[object]:
+    """Do as `slow_after`, but leave the later values out of `.ci/run` too."""
+    listed = list(values)
+    marks = [pytest.mark.slow, pytest.mark.variant(of="its first cases")]
+    return [*listed[:count], *(pytest.param(value, marks=marks) for value in listed[count:])]

@@ -16,6 +16,7 @@ from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.support.cluster_model import ClusterModel
 from tests.support.networked_node import node
 from tools.support.builders import make_cluster, make_network, make_service
+from tools.support.random_cases import seeds, variants_after
 
 SETTLE_S = 200
 START_FIRST = UpdateConfig(order="start-first")
@@ -154,7 +155,7 @@ def test_the_addresses_of_a_stopped_service_give_way_in_a_full_network():
     assert not shop.service("web").endpoint.lasting_addresses
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", variants_after(2, seeds(10)))
 def test_a_serving_task_always_holds_its_address(seed):
     rng = random.Random(seed)
     shop = Shop(steps=[PreStartStep()] if seed % 2 else [])
