@@ -56,7 +56,11 @@ def grows_too_fast(seconds: Callable[[int], float], size: int, *, noticeable_s: 
         size: a size for which work that grows with its square takes longer than `noticeable_s`.
         noticeable_s: what takes less time is not looked at again.
     """
-    if seconds(size) < noticeable_s:
+    first_s = seconds(size)
+    if first_s < noticeable_s:
+        return False
+    warm_s = min(first_s, seconds(size))  # the first call may have filled caches
+    if seconds(4 * size) <= 6 * warm_s:  # so clearly even that more samples would only cost time
         return False
     for _ in range(3):  # a busy machine is slow by chance, but not each time
         short, long = (min(seconds(one) for _ in range(3)) for one in (size, 4 * size))

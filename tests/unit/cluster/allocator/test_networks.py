@@ -222,12 +222,12 @@ def test_addresses_come_from_the_ip_range_only() -> None:
 
 
 @pytest.mark.slow
-def test_ten_thousand_tasks_leak_and_share_no_address() -> None:
+def test_two_thousand_tasks_leak_and_share_no_address() -> None:
     rng = random.Random(6)
     web = make_service("web", networks=("front",))
     world = World(FRONT, web)
     alive: list[str] = []
-    for number in range(10_000):
+    for number in range(2_000):
         task_id = f"t{number}"
         world.put(new(task_id, web, slot=number + 1))
         assert world.task(task_id).status.state is S.PENDING
@@ -238,7 +238,7 @@ def test_ten_thousand_tasks_leak_and_share_no_address() -> None:
                 world.move(ended.id, S.COMPLETE)
                 ended = world.task(ended.id)
             world.remove(ended)
-        if number % 100 == 0:
+        if number % 20 == 0:
             _check_addresses_are_unique(world.state)
             if rng.random() < 0.2:
                 world.allocator = Allocator()

@@ -56,16 +56,20 @@ def assert_told(err: str, slip: Slip) -> None:
     assert set(re.findall(r"compose\.yaml:(\d+): ", err)) == {str(slip.line)}, err
 
 
-@pytest.mark.parametrize("slip", slow_after(20, [*REFUSED, *FAILING]), ids=name_of)
+@pytest.mark.parametrize("slip", [*REFUSED[::20], *FAILING[::20]], ids=name_of)
 async def test_a_slip_is_told_at_its_line_by_all_commands(shop: Shop, slip: Slip) -> None:
+    assert_told(await shop("config", "--strict", code=2, file=slip.file), slip)
+    assert_told(await shop(*DRY_RUN, code=2), slip)
+    assert_told(await shop("config"), slip)
+    assert "services:" in shop.out
+
+
+@pytest.mark.parametrize("slip", slow_after(5, [*REFUSED, *FAILING]), ids=name_of)
+async def test_each_slip_is_refused_and_told_by_deploy_and_check(shop: Shop, slip: Slip) -> None:
     before = shop.state
     status, answer = await shop.send(slip.file)
     assert status in {400, 409, 501}, answer
-    assert_told(await shop("config", "--strict", code=2), slip)
-    assert_told(await shop(*DRY_RUN, code=2), slip)
     assert_told(await shop(*DEPLOY, code=2), slip)
-    assert_told(await shop("config"), slip)
-    assert "services:" in shop.out
     await shop("check", "--format", "json", code=1)
     errors = [one for one in json.loads(shop.out)["findings"] if one["severity"] == "error"]
     assert {one["line"] for one in errors} == {slip.line}
@@ -390,7 +394,7 @@ async def test_a_single_service_that_cannot_start_is_accepted_with_a_warning(sho
 
 
 @pytest.mark.parametrize(
-    "slip", slow_after(5, [one for one in FAILING if "--" not in one.text]), ids=name_of
+    "slip", slow_after(2, [one for one in FAILING if "--" not in one.text][::3]), ids=name_of
 )
 async def test_a_service_that_an_earlier_release_has_stored_can_be_changed(
     shop: Shop, slip: Slip

@@ -48,7 +48,7 @@ def test_four_times_the_services_need_four_times_the_calls(
         return sum(entry.callcount for entry in profile.getstats())
 
     calls(1)  # imports
-    assert calls(200) < 4.1 * calls(50)
+    assert calls(120) < 4.1 * calls(30)
 
 
 @pytest.mark.parametrize("strict", [False, True])

@@ -71,21 +71,22 @@ Form = Callable[[Source, tuple[str, ...]], str]
 FORMS = pytest.mark.parametrize("form", [as_yaml, as_json, with_variables])
 
 
-def check_reloading(source: Source, form: Form, profiles: tuple[str, ...] = ()) -> None:
-    output = again(source, form(source, profiles))
-    if form is not with_variables:  # then only the variables of secrets and configs matter
-        variables = resolve(source, Options(profiles=profiles)).environment
-        output = msgspec.structs.replace(output, directory="/elsewhere", environment=variables)
-    twice = printed(output)
-    if form is not as_json:  # which has no x- keys of other tools
-        assert twice == printed(source, profiles)
+def check_reloading(source: Source, forms: list[Form], profiles: tuple[str, ...] = ()) -> None:
+    variables = resolve(source, Options(profiles=profiles)).environment
+    once = printed(source, profiles)
     wanted = deployed(source, profiles)
-    assert wanted == "refused" or deployed(output) == wanted
+    for form in forms:
+        output = again(source, form(source, profiles))
+        if form is not with_variables:  # then only the variables of secrets and configs matter
+            output = msgspec.structs.replace(output, directory="/elsewhere", environment=variables)
+        twice = printed(output)
+        if form is not as_json:  # which has no x- keys of other tools
+            assert twice == once, form.__name__
+        assert wanted == "refused" or deployed(output) == wanted, form.__name__
 
 
 @pytest.mark.slow
-@FORMS
-def test_each_printed_project_loads_to_the_same_project(form: Form) -> None:
+def test_each_printed_project_loads_to_the_same_project() -> None:
     compared = 0
     for name, case in PROJECTS.items():
         try:
@@ -93,10 +94,11 @@ def test_each_printed_project_loads_to_the_same_project(form: Form) -> None:
             printed(source, case.profiles)
         except StackError:
             continue
-        if form is with_variables and warnings(source, "its own variables"):
-            continue
+        forms = [as_yaml, as_json]
+        if not warnings(source, "its own variables"):
+            forms.append(with_variables)
         print(name)  # the last one is shown with a failure
-        check_reloading(source, form, case.profiles)
+        check_reloading(source, forms, case.profiles)
         compared += 1
     assert compared > 300
 
@@ -137,7 +139,7 @@ def test_what_docker_compose_does_not_print_loads_again(keys: str, form: Form) -
     others = "db: {image: i}, debug: {image: i, profiles: [debug]}"
     source = project(f"services: {{web: {{image: i, {keys}}}, {others}}}{DECLARED}")
     assert deployed(source, ("wanted",)) != "refused"
-    check_reloading(source, form, ("wanted",))
+    check_reloading(source, [form], ("wanted",))
 
 
 def test_a_printed_project_is_refused_like_its_files() -> None:
@@ -177,7 +179,7 @@ def test_values_with_variables_are_not_taken_apart(keys: str) -> None:
     text = f"services: {{web: {{image: i, {keys}}}, db: {{image: i}}}}{DECLARED}{secrets}"
     source = project(text, VARIABLES, variables="V=1")
     assert "web" in printed(source)["services"]
-    check_reloading(source, with_variables)
+    check_reloading(source, [with_variables])
 
 
 def test_short_syntax_with_variables_is_printed_as_written() -> None:

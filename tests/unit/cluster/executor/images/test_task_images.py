@@ -6,7 +6,7 @@ import pytest
 from cluster.engine.errors import EngineFailure
 from cluster.errors import NotFound, Unavailable
 from cluster.executor.images.image_pulls import NoRoom
-from cluster.executor.images.task_images import FILE_NAME, MAX_RECORDS, Images, PulledImages
+from cluster.executor.images.task_images import FILE_NAME, Images, PulledImages
 from cluster.model.ids import ServiceId
 from cluster.model.images.image_origin import ImageOrigin
 from cluster.model.images.registry_login import RegistryAuth
@@ -158,8 +158,11 @@ async def test_unreadable_or_unwritable_records_cause_no_error(tmp_path: Path) -
     await images.pull("app:1", None)
 
 
-async def test_the_oldest_records_are_dropped(pulled: PulledImages) -> None:
-    for number in range(MAX_RECORDS + 1):
+async def test_the_oldest_records_are_dropped(
+    pulled: PulledImages, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("cluster.executor.images.task_images.MAX_RECORDS", 10)
+    for number in range(11):
         await pulled.add(f"app:{number}", "sha256:1")
     assert not pulled.has("app:0", "sha256:1")
     assert pulled.has("app:1", "sha256:1")
