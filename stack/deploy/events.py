@@ -1,6 +1,6 @@
 """Defines the events of a deployment, and renders them as lines of text.
 
-docs/reference/deployments.md describes the events as ``stack deploy --output json`` prints them.
+docs/reference/ci.md describes the events as ``stack deploy --output json`` prints them.
 """
 
 import re

@@ -210,7 +210,7 @@ def _wait_text(event: ServiceEvent, passed_s: float) -> str:
 
 
 class JsonLines(Output):
-    """Prints a JSON object per event; docs/reference/deployments.md describes them."""
+    """Prints a JSON object per event; docs/reference/ci.md describes them."""
 
     def show(self, event: AnyEvent) -> None:
         """Print an event with its timestamp."""

@@ -1,4 +1,4 @@
-"""The row of published ports in the matrix of networks (docs/testing.md)."""
+"""Published ports in every kind of network, for clients with IPv4 and IPv6."""
 
 from collections.abc import Iterator
 from functools import partial

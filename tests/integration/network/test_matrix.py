@@ -1,4 +1,4 @@
-"""What holds in every network: with IPv4, IPv6 or both, plain or encrypted (docs/testing.md)."""
+"""What holds in every network: with IPv4, IPv6 or both, plain or encrypted."""
 
 import ipaddress
 import subprocess
