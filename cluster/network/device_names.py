@@ -10,6 +10,8 @@ from typing import Final
 from cluster.errors import InvalidArgument
 
 NAMESPACE_PREFIX: Final = "stknet-"
+"""To debug a network, run `ip route` or `nft list ruleset` with `ip netns exec stknet-ID`."""
+
 _NETWORK_ID_CHARACTERS: Final = 8  # in a namespace's name, which the next release must find
 TUNNEL: Final = "vx0"
 """The vxlan device in each network's namespace."""
