@@ -70,6 +70,8 @@ NOT_TYPED: Final = {
     "uv tool install --reinstall .": "`scripts/soak install` does, before its upgrade",
     "stack node promote h4": "typed with another node's name, for the page about managers",
     "stack backup ls": "tests/e2e/backups/test_backups.py does",
+    "stack restart web": "tests/e2e/volumes/test_anonymous_volumes.py does",
+    "stack rollback shop 1": "tests/e2e/stacks/test_stacks.py does",
     **dict.fromkeys(
         ("stack proxy up", "stack proxy"),
         "tests/e2e/proxy/test_proxy.py does, with a certificate authority in the lab",

@@ -115,18 +115,15 @@ NO_NETWORKS = (
 )
 
 VISIT = Typed(DEPLOY_GUIDE, 1, "curl http://ADDRESS_OF_H2:8080")
-STEP_UPDATE = Typed(DEPLOY_GUIDE, 1, "stack deploy --build")
-STEP_DEPLOY = (Typed(DEPLOY_GUIDE, 1, "stack check"), STEP_UPDATE)
+STEP_DEPLOY = (
+    Typed(DEPLOY_GUIDE, 1, "stack check"),
+    Typed(DEPLOY_GUIDE, 1, "stack deploy --build"),
+)
 STEP_EVERYDAY = (
     Typed(DEPLOY_GUIDE, 1, "stack status"),
     Typed(DEPLOY_GUIDE, 1, "stack ps"),
     Typed(DEPLOY_GUIDE, 1, "stack logs --tail 20 web"),
     Typed(DEPLOY_GUIDE, 1, "stack exec db ls"),
-    Typed(DEPLOY_GUIDE, 1, "stack restart web"),
-)
-STEP_ROLLBACK = (
-    Typed(DEPLOY_GUIDE, 1, "stack history shop"),
-    Typed(DEPLOY_GUIDE, 1, "stack rollback shop 1"),
 )
 
 TYPED = (
@@ -140,6 +137,6 @@ TYPED = (
         *UNLOCK,
         *NO_NETWORKS,
     ),
-    *(*STEP_DEPLOY, VISIT, *STEP_EVERYDAY, *STEP_ROLLBACK),
+    *(*STEP_DEPLOY, VISIT, *STEP_EVERYDAY),
 )
 """All that these tests type; tests/architecture compares it with the documents."""

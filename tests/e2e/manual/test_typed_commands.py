@@ -25,8 +25,6 @@ from tests.e2e.manual.manual_commands import (
     SHUT_OUT,
     STEP_DEPLOY,
     STEP_EVERYDAY,
-    STEP_ROLLBACK,
-    STEP_UPDATE,
     THREE_NODES,
     UNLOCK,
     VISIT,
@@ -174,7 +172,7 @@ def form(desk: Desk) -> str:
     return desk.type(look, diagnose)
 
 
-def test_the_guide_deploys_updates_and_rolls_back(cluster: Cluster, tmp_path: Path) -> None:
+def test_the_guide_deploys_its_project(cluster: Cluster, tmp_path: Path) -> None:
     desk = Desk(cluster, tmp_path)
     desk.write(DEPLOY_GUIDE)
     import_small(cluster.lab, MANAGER)
@@ -183,18 +181,11 @@ def test_the_guide_deploys_updates_and_rolls_back(cluster: Cluster, tmp_path: Pa
     for name, command in PROGRAMS.items():
         (tmp_path / name).write_text(f"#!/bin/sh\n{command}\n")
         (tmp_path / name).chmod(0o755)
-    page = tmp_path / "index.html"
+    (tmp_path / "index.html").write_text("first page")
 
-    page.write_text("first page")
     assert "first page" in desk.type(*STEP_DEPLOY, VISIT)
     assert "migrated" in cluster.stack("logs", "shop_migrate").stdout
-    database = cluster.container_ids("shop_db")
     assert "shop_web" in desk.type(*STEP_EVERYDAY)
-
-    page.write_text("second page")
-    assert "second page" in desk.type(STEP_UPDATE, VISIT)
-    assert "first page" in desk.type(*STEP_ROLLBACK, VISIT)
-    assert cluster.container_ids("shop_db") == database
     desk.type(Typed(DEPLOY_GUIDE, MANAGER, "stack down --volumes --yes"))
 
 
