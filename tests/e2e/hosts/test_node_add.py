@@ -2,7 +2,7 @@
 
 The tests share three hosts, and each begins where the one before has ended. h1 has ufw, the
 logins of h2 have zsh, and h3 has a Docker Engine already. The laptop's client is installed from a
-wheel.
+wheel. The reduced run ends when two managers have founded the cluster.
 """
 
 import contextlib
@@ -256,6 +256,7 @@ def test_the_daemons_run_on_the_python_that_the_packages_ship(site: Site, unit: 
         assert f"/python-{version}-" in locked
 
 
+@pytest.mark.variant(of="test_the_same_command_finishes_after_a_cut_cable_and_a_locked_apt")
 def test_the_third_manager_is_let_in_later_with_a_package_that_the_client_builds(
     site: Site,
 ) -> None:
@@ -278,6 +279,7 @@ def test_the_third_manager_is_let_in_later_with_a_package_that_the_client_builds
     ]
 
 
+@pytest.mark.variant(of="test_the_same_command_finishes_after_a_cut_cable_and_a_locked_apt")
 def test_the_client_has_brought_the_code_of_the_release(site: Site) -> None:
     """h1 has the archive of `scripts/package`, and h3 the one that the client has built."""
     nodes = json.loads(site.stack("node", "inspect", "h1", "h3"))
@@ -286,6 +288,7 @@ def test_the_client_has_brought_the_code_of_the_release(site: Site) -> None:
     assert site.stack("cluster", "upgrade", "--dry-run").startswith("All nodes run")
 
 
+@pytest.mark.variant(of="test_the_same_command_finishes_after_a_cut_cable_and_a_locked_apt")
 def test_the_laptop_deploys_without_any_setting(site: Site) -> None:
     hosts = site.hosts
     for host in HOSTS:
@@ -301,6 +304,7 @@ def test_the_laptop_deploys_without_any_setting(site: Site) -> None:
     assert "Permission denied" in refused.stderr
 
 
+@pytest.mark.variant(of="test_the_same_command_finishes_after_a_cut_cable_and_a_locked_apt")
 def test_a_remote_token_opens_the_firewall_and_needs_no_login(site: Site) -> None:
     addresses = [f"--address={site.address(host)}" for host in HOSTS]  # h1 is to come first
     said = site.stack("token", "create", "ci", "--stack", "news", "--remote", *addresses)
@@ -312,6 +316,7 @@ def test_a_remote_token_opens_the_firewall_and_needs_no_login(site: Site) -> Non
     assert "going on with" not in listed
 
 
+@pytest.mark.variant(of="test_the_same_command_finishes_after_a_cut_cable_and_a_locked_apt")
 def test_the_sudo_rule_is_off_while_its_manager_is_demoted(site: Site) -> None:
     def has_rule() -> bool:
         return "dial-stdio" in site.hosts.run(1, "sudo -l -U admin")
@@ -324,6 +329,7 @@ def test_the_sudo_rule_is_off_while_its_manager_is_demoted(site: Site) -> None:
     wait_for("the laptop to get in again", lambda: not site.hosts.on_laptop(*use).returncode)
 
 
+@pytest.mark.variant(of="test_the_same_command_finishes_after_a_cut_cable_and_a_locked_apt")
 def test_a_manager_goes_only_when_its_data_has_a_place(site: Site) -> None:
     assert "shop_data" in site.stack("node", "uninstall", "h1", code=1)
     site.stack("node", "uninstall", "h1", "--volumes", "move")
@@ -332,6 +338,7 @@ def test_a_manager_goes_only_when_its_data_has_a_place(site: Site) -> None:
     assert not (left := site.changes(1)), "\n".join(left)
 
 
+@pytest.mark.variant(of="test_the_same_command_finishes_after_a_cut_cable_and_a_locked_apt")
 def test_the_last_nodes_leave_nothing_but_an_engine_that_was_there(site: Site) -> None:
     command = ("node", "uninstall", "cloud@h2", "h3", "--volumes", "delete")
     assert "--yes" in site.stack(*command, code=2)
