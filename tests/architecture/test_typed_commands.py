@@ -1,9 +1,11 @@
 """Every command in a document is typed by a test, or listed with a reason."""
 
+import re
+
 import pytest
 
 from tests.e2e.manual.manual_commands import TYPED
-from tests.support.typed_commands import DOCUMENTS, NOT_TYPED, commands
+from tests.support.typed_commands import DOCUMENTS, NOT_TYPED, ROOT, commands
 
 
 @pytest.mark.parametrize("document", DOCUMENTS)
@@ -18,3 +20,9 @@ def test_every_command_is_typed_or_listed(document: str) -> None:
 def test_every_listed_command_is_in_a_document() -> None:
     printed = {command for document in DOCUMENTS for command in commands(document)}
     assert set(NOT_TYPED) - printed == set()
+
+
+def test_the_files_that_the_reasons_name_exist() -> None:
+    named = set(re.findall(r"tests/[\w/]+\.py", " ".join(NOT_TYPED.values())))
+    assert named
+    assert {path for path in named if not (ROOT / path).exists()} == set()

@@ -110,12 +110,12 @@ NOT_TYPED: Final = {
         (
             "stack migrate root@h1 --all",
             "stack migrate root@h1 --all --undo",
-            "stack node add --managers 2 root@h2 root@h3",
             "stack migrate root@h1 --all --write-overrides",
-            "stack migrate root@h1 --all --finish",
         ),
-        "tests/e2e/migrate/test_whole_server.py does, on hosts with systemd and sshd",
+        "tests/e2e/migrate/test_migrate.py does, with the names of projects in place of --all",
     ),
+    "stack migrate root@h1 --all --finish": "needs a migrated server; no test runs it",
+    "stack node add --managers 2 root@h2 root@h3": "tests/e2e/migrate/test_to_compose.py does, with 1",
     **dict.fromkeys(
         (
             "stack token create ci --stack shop --remote -c docker-compose.yml",
@@ -158,7 +158,7 @@ NOT_TYPED: Final = {
         ),
         "tests/e2e/backups/test_stack_backups.py does, with the stack's block",
     ),
-    "stack backup ls shop_data": "tests/e2e/backups/test_single_node_backups.py does",
+    "stack backup ls shop_data": "tests/e2e/backups/test_backups.py does",
     **dict.fromkeys(
         (
             "stack backup restore --stack shop --id ID",
@@ -190,10 +190,10 @@ NOT_TYPED: Final = {
         (
             "stack exec shop_web.2 sh",
             "stack cp shop_web.2:/var/log/app.log .",
-            "stack attach shop_web.2",
         ),
-        "test_remote_containers does so, with a task that has what it looks for",
+        "tests/e2e/clients/test_remote_containers.py does, with its own task",
     ),
+    "stack attach shop_web.2": "tests/e2e/compose/test_every_option.py does, in a terminal",
     "cp -a /var/lib/stackyard/former/DATE/. /var/lib/stackyard/": "test_membership lays it back",
 }
 """Commands that no test types, and why."""
