@@ -104,8 +104,10 @@ def deploy(cluster: Cluster, directory: Path, *, has_checks: bool) -> None:
             (directory / name).write_text(database.init)
             file["configs"][name] = {"file": str(directory / name)}
             service["configs"] = [{"source": name, "target": "/docker-entrypoint-initdb.d/a.sql"}]
-        file["services"][name], file["volumes"][name] = service, given["volumes"]["data"]
-        if "restore" in (keys := given["volumes"]["data"]["x-stack"]) and has_checks:
+        # Only with a policy does a restore test start the database.
+        volume = given["volumes"]["data"] or {"x-stack": {"backups": 1}}
+        file["services"][name], file["volumes"][name] = service, volume
+        if "restore" in (keys := volume["x-stack"]) and has_checks:
             # a restore test shows only whether the command has succeeded
             count = f"echo '{database.count}' | {database.client} | grep -x 1000"
             keys["restore"] = ["sh", "-c", f'"$$@" && {count}', "-", *keys["restore"]]
