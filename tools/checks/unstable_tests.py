@@ -9,5 +9,5 @@ _LATE_KILL = "it kills a command when that prints a phase, so the moment differs
 
 UNSTABLE: dict[str, str] = {
     f"{_KIOSK}::test_a_second_run_finishes_when_the_laptops_command_is_killed": _LATE_KILL,
-    f"{_KIOSK}::test_after_a_kill_a_second_run_ends_with_one_side_serving[preparing-returning]": _LATE_KILL,
+    f"{_KIOSK}::test_after_a_kill_a_second_run_ends_with_one_side_serving": _LATE_KILL,
 }
