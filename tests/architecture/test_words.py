@@ -59,7 +59,7 @@ ALLOWED = (
     ),
     Allowed(r"VolumeHome.generation", "docs/design/", "a stored member"),
     Allowed(
-        r"rounds?", "docs/(reference/performance|testing).md", "a repetition of a benchmark or test"
+        r"rounds?", "docs/(benchmarks|testing).md", "a repetition of a benchmark or test"
     ),
     Allowed(r"(?s:\n#+ (Former names|Second spellings)\n.*?(?=\n#|\Z))", "", "names them once"),
 )
