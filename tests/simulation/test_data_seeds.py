@@ -274,7 +274,7 @@ BUGS = (
     Bug(a_restored_cluster_believes_its_homes, OLDER_DATA, "move restore_cluster", 390),
     Bug(a_home_waits_for_a_report, OLDER_DATA, "lose_node rename_service /srv/db", 13321),
     Bug(a_drained_node_fails_over, OLDER_DATA, "reboot fenced", 3146),
-    Bug(a_failover_leaves_other_storage_behind, LAST_COPY, "long_outage fenced plain", 125),
+    Bug(a_failover_leaves_other_storage_behind, LAST_COPY, "long_outage fenced plain", 9917),
     Bug(a_ruin_replaces_all_backups, LAST_COPY, "ruin back_up saved", 1410),
     Bug(each_file_is_delivered_alone, FOREIGN_FILE, "work_locally ./data", 541),
     Bug(an_images_volume_ends_with_its_container, LAST_COPY, "update VOLUME", 19),

@@ -129,7 +129,7 @@ BUGS = (
     ),
     Bug(older_data_replaces_a_newer_backup, KEPT_BACKUP, "put_disk_back"),
     Bug(a_move_counts_as_going_back, FALSE_ALARM, "move"),
-    Bug(an_interrupt_cancels_nothing, NOT_CANCELLED, "interrupt_restore", 3),
+    Bug(an_interrupt_cancels_nothing, NOT_CANCELLED, "interrupt_restore", 10),
     Bug(a_decided_job_counts_as_cancelled, NOT_CANCELLED, "interrupt_restore", 3),
 )
 

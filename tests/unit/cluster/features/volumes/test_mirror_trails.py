@@ -93,7 +93,7 @@ def program(root, code):
     )
     environment = {"PYTHONPATH": str(Path(volume_writer.__file__).parent)}
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
-    command = (sys.executable, "-Bu", "-c", start)
+    command = (sys.executable, "-BSu", "-c", start)
     with subprocess.Popen(command, cwd=root, env=environment, **pipes) as process:
 
         def run(line):
