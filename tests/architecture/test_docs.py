@@ -30,6 +30,7 @@ from stack.deploy.events import AnyEvent
 from stack.deploy.waiting.deployment_status import DeploymentStatus
 from stack.engine_api import docker_phrases
 from stack.engine_api.extensions import Extensions
+from tests.architecture.source_trees import nodes_of, tree_of
 from tests.compat.api_coverage import FIELDS
 from tests.compat.compose_account import compose_commands_block
 from tests.compat.compose_differences import DIFFERENCES as COMPOSE_DIFFERENCES
@@ -389,7 +390,7 @@ def _texts() -> Iterator[str]:
     """Yield all texts of the programs; one with values in it comes in parts."""
     for program in ("stack", "cluster"):
         for path in (ROOT / program).rglob("*.py"):
-            for node in ast.walk(ast.parse(path.read_text())):
+            for node in nodes_of(tree_of(path)):
                 if isinstance(node, ast.Constant) and isinstance(node.value, str):
                     yield node.value
                 elif isinstance(node, ast.JoinedStr):

@@ -1,4 +1,4 @@
-"""Which tasks a node refuses for a volume with other options; `test_room` has a real engine."""
+"""Which tasks a node refuses for a volume with other options."""
 
 from pathlib import Path
 from typing import Any
