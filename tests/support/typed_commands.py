@@ -114,7 +114,7 @@ NOT_TYPED: Final = {
         ),
         "tests/e2e/migrate/test_migrate.py does, with the names of projects in place of --all",
     ),
-    "stack migrate root@h1 --all --finish": "needs a migrated server; no test runs it",
+    "stack migrate root@h1 --all --finish": "tests/e2e/migrate/test_whole_server.py does",
     "stack node add --managers 2 root@h2 root@h3": "tests/e2e/migrate/test_to_compose.py does, with 1",
     **dict.fromkeys(
         (
