@@ -58,9 +58,7 @@ ALLOWED = (
         "a generation of the managers",
     ),
     Allowed(r"VolumeHome.generation", "docs/design/", "a stored member"),
-    Allowed(
-        r"rounds?", "docs/(benchmarks|testing).md", "a repetition of a benchmark or test"
-    ),
+    Allowed(r"rounds?", "docs/(benchmarks|testing).md", "a repetition of a benchmark or test"),
     Allowed(r"(?s:\n#+ (Former names|Second spellings)\n.*?(?=\n#|\Z))", "", "names them once"),
 )
 
