@@ -28,6 +28,7 @@ from tools.workloads.registry import Registry
 HOST = 1
 NGINX_PORT = 8443
 BUCKET_PORT = 9000
+UPLOAD_MS = 180_000  # restic first creates a repository, whose keys are slow on purpose
 SECRETS = {
     "STACK_BACKUP_PASSPHRASE": "kept-outside-the-cluster",
     "AWS_ACCESS_KEY_ID": "the-id-of-the-key",
@@ -187,7 +188,9 @@ def test_a_button_backs_a_volume_up_to_a_bucket(site: Site) -> None:
     question = site.view.ask("Back up shop_data")
     question.get_by_label("Where").select_option("off-site")
     question.locator("button[type=submit]").click()
-    site.view.see("Backed up")
+    page = site.view.watched.page
+    page.get_by_role("button", name="Close the result for shop_data").wait_for(timeout=UPLOAD_MS)
+    assert "Backed up" in page.locator(".job-head").inner_text()
 
     newest = cluster.rows("backup", "offsite", "snapshots", "shop_data")[0]
     cluster.stack("backup", "restore", "shop_data", "--id", newest["ID"], "--to-volume", "rescue")

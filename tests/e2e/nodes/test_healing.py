@@ -72,28 +72,6 @@ def test_restarts_stop_after_the_maximum_number_of_attempts(cluster: Cluster) ->
     )
 
 
-def test_containers_survive_killed_daemons_and_a_short_network_failure(
-    cluster: Cluster, measure: Measure
-) -> None:
-    cluster.deploy("shop", {"web": lean(replicas=3)})
-    with cluster.unchanged("shop_web"):
-        cluster.lab.link(2, "down")
-        cluster.lab.link(2, "up")
-        steady(cluster, "shop_web", 3)
-    with cluster.unchanged("shop_web"):
-        cluster.lab.kill_stackd(MANAGER)
-        with measure("a killed manager answers again, its data read"):
-            cluster.lab.start_stackd(MANAGER)
-            wait_for("the manager to lead", lambda: cluster.api("GET", "/services"))
-        steady(cluster, "shop_web", 3)
-    with cluster.long_heartbeats(), cluster.unchanged("shop_web"):
-        cluster.lab.kill_stackd(2)
-        cluster.lab.start_stackd(2)
-        cluster.wait_for_node(2, "ready")
-        steady(cluster, "shop_web", 3)
-    assert {cluster.inspect(c)["RestartCount"] for c in cluster.containers()} == {0}
-
-
 def test_tasks_of_a_host_that_lost_power_are_replaced(cluster: Cluster, measure: Measure) -> None:
     cluster.deploy("shop", {"web": idle(replicas=3)})
     with measure("tasks run elsewhere after a power cut"):
@@ -134,3 +112,26 @@ def test_a_host_that_is_shut_down_is_marked_down_at_once(
     cluster.lab.start_stackd(3)
     cluster.wait_for_node(3, "ready")
     steady(cluster, "shop_web", 4)
+
+
+# It comes last, as nodes keep a long period until their next heartbeat.
+def test_containers_survive_killed_daemons_and_a_short_network_failure(
+    cluster: Cluster, measure: Measure
+) -> None:
+    cluster.deploy("shop", {"web": lean(replicas=3)})
+    with cluster.unchanged("shop_web"):
+        cluster.lab.link(2, "down")
+        cluster.lab.link(2, "up")
+        steady(cluster, "shop_web", 3)
+    with cluster.unchanged("shop_web"):
+        cluster.lab.kill_stackd(MANAGER)
+        with measure("a killed manager answers again, its data read"):
+            cluster.lab.start_stackd(MANAGER)
+            wait_for("the manager to lead", lambda: cluster.api("GET", "/services"))
+        steady(cluster, "shop_web", 3)
+    with cluster.long_heartbeats(), cluster.unchanged("shop_web"):
+        cluster.lab.kill_stackd(2)
+        cluster.lab.start_stackd(2)
+        cluster.wait_for_node(2, "ready")
+        steady(cluster, "shop_web", 3)
+    assert {cluster.inspect(c)["RestartCount"] for c in cluster.containers()} == {0}
