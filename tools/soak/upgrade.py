@@ -2,14 +2,16 @@
 
 The client of that release sets up three hosts with systemd, the reverse proxy, PostgreSQL with
 backups, a service that mounts a SQLite file, and a preview of all that. This checkout's client then
-takes the steps of docs/reference/upgrade.md, which must restart no container of the site. After
-that, a pipeline deploys a change with the last release's client and token, which must not restart
-the database. All the while, a laptop requests both domains over HTTPS through each node, and writes
-rows over one connection. Needs root.
+takes the steps of docs/reference/upgrade.md, which must restart no container of the site. A
+pipeline with the last release's client and token is then refused, as the database's port is open
+without an address. With the printed step it deploys a change, and does not restart the database.
+All the while, a laptop requests both domains over HTTPS through each node, and writes rows over one
+connection. Needs root.
 """
 
 import argparse
 import json
+import re
 import shlex
 import subprocess
 import sys
@@ -44,6 +46,9 @@ DOMAINS = (DOMAIN, f"{PREVIEW}.{DOMAIN}")
 PAUSE_S = 0.1
 """Between two requests, and between two rows."""
 NO_REGISTRY = "--resolve-image never"
+OPEN_PORT = "5432:5432"
+PIPELINE_OPTIONS = "--build --atomic --require-variables --strict --protect-data --timeout 10m"
+"""Those of the last release's guide, except `--store-images`, which needs a registry."""
 PROJECT = {
     "services": {
         "web": {
@@ -56,7 +61,7 @@ PROJECT = {
         "db": {
             "image": POSTGRES_IMAGE,
             "environment": ACCOUNT,
-            "ports": ["0.0.0.0:5432:5432"],
+            "ports": [OPEN_PORT],
             "volumes": [f"data:{PGDATA}"],
         },
         "notes": {
@@ -235,7 +240,13 @@ def deploy_from_pipeline(site: Site) -> None:
     home = site.hosts.home / "pipeline"  # without the administrator's saved cluster and SSH key
     home.mkdir()
     client = f'HOME={home} STACK_TOKEN="$(cat {site.token_file})" {site.old_client}'
-    site.type(f"{client} deploy {NO_REGISTRY} --atomic --protect-data shop")
+    deploy = f"{client} deploy {NO_REGISTRY} {PIPELINE_OPTIONS} shop"
+    step = re.search(r'open it to everybody as "(.+?)"', site.type(f"! {deploy}"))
+    if step is None:
+        raise LabError("the pipeline is not told how to keep the database's port open")
+    file = site.directory / "compose.yaml"
+    file.write_text(file.read_text().replace(OPEN_PORT, step[1]))
+    site.type(deploy)
     pages = {site.get(address, DOMAIN, "news.html") for address in site.addresses}
     if pages != {"news"}:
         raise LabError(f"the pipeline's release is not served: {pages}")
@@ -254,11 +265,12 @@ def upgrade(site: Site) -> None:
             raise LabError("the owner is not told to replace the proxy")
         with same_containers(site, OF_SITE_AND_PREVIEW):
             site.type(f"{new} proxy up {NO_REGISTRY}")
+        with same_containers(site, OF_THE_DATABASE):
+            deploy_from_pipeline(site)
+        with same_containers(site, OF_SITE_AND_PREVIEW):
             site.type(f"{new} diff {NO_REGISTRY}")
             site.type(f"{new} deploy {NO_REGISTRY}")
             site.type(f"{new} cluster doctor")
-        with same_containers(site, OF_THE_DATABASE):
-            deploy_from_pipeline(site)
     if site.notes() != [NOTE]:
         raise LabError("the SQLite file has lost its note")
     nodes = json.loads(site.type(f"{new} node ls --format json"))
