@@ -8,6 +8,7 @@ class PathChoices(msgspec.Struct, frozen=True, kw_only=True):
 
     `data_files` is no option. ``stack migrate`` names the single files that hold containers' data
     there, even if they are text or git tracks them. Any other deployment does not know them.
+    Nor is `runner_checkout`, the absolute path that a pipeline's runner cleans before each job.
     """
 
     overwrite: tuple[str, ...] = ()
@@ -15,3 +16,4 @@ class PathChoices(msgspec.Struct, frozen=True, kw_only=True):
     use_volume: tuple[str, ...] = ()
     take_over: bool = False
     data_files: tuple[str, ...] | None = None
+    runner_checkout: str = ""

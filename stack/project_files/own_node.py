@@ -13,7 +13,7 @@ from collections.abc import Collection
 from msgspec.structs import replace
 
 from stack.engine_api.file_comparison import Comparison
-from stack.engine_api.host_paths import may_hold_data, overlap
+from stack.engine_api.host_paths import is_within, may_hold_data, overlap
 from stack.engine_api.project_files import Archive
 from stack.project_files import two_places
 from stack.project_files.cluster import Question
@@ -28,20 +28,33 @@ def node_with_data(layout: Layout, local: str, without: Collection[str]) -> Node
     """Return the node on which ``stack`` runs, if a path may hold containers' data there.
 
     Files do not count if the cluster's record of the path accounts for them already. With
-    ``host_path: false``, all files are the project's, as on any other machine. A preview never
-    gets such data; see `has_others_data`.
+    ``host_path: false``, and in a runner's checkout, all files are the project's, as on any other
+    machine. A preview never gets such data; see `has_others_data`.
     """
     if layout.compose.is_preview or layout.disk.kind(local) == "missing":
         return None
     if any(one.path.is_on_hosts is False for one in layout.uses_of(local)):
         return None
     node = layout.cluster.own_node(local)
-    if isinstance(node, str):
+    if isinstance(node, str) or _is_cleaned_by_runner(layout, local):
         return None
     since_ns = two_places.passed_over_until(layout, local, node, local)
     if two_places.is_named(layout, local, layout.choices.use_directory):
         since_ns = 0
     return node if layout.disk.has_untracked(local, without, since_ns) else None
+
+
+def _is_cleaned_by_runner(layout: Layout, local: str) -> bool:
+    """Whether the next job of a pipeline would delete what containers write to a path.
+
+    A migration and the options that name a directory know that it has data all the same.
+    """
+    choices = layout.choices
+    if choices.data_files is not None or choices.take_over:
+        return False
+    if two_places.is_named(layout, local, choices.use_directory):
+        return False
+    return bool(choices.runner_checkout) and is_within(local, choices.runner_checkout)
 
 
 def has_others_data(layout: Layout, local: str) -> bool:

@@ -396,6 +396,35 @@ def test_the_projects_own_directory_is_not_taken_over(shop: Shop, how: str) -> N
     assert (shop.here / "conf/a").read_text() == "a"
 
 
+@pytest.mark.parametrize("variable", ["GITHUB_WORKSPACE", "CI_PROJECT_DIR"])
+def test_uploads_outlast_a_runner_that_cleans_its_checkout_on_a_node(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch, variable: str
+) -> None:
+    shop.work_on("h1")
+    monkeypatch.setenv(variable, str(shop.here))
+    shop.write({"data/built": "1"})
+    shop.deploy(web=["./data:/data"])
+    shop.container_writes(DATA, {"upload": "u"})
+    shutil.rmtree(shop.here / "data")
+    shop.write({"data/built": "1"})
+    shop.deploy()
+    assert shop.files(DATA) == {"built": "1", "upload": "u"}
+
+
+@pytest.mark.parametrize(
+    ("checkout", "options"), [("other", ()), ("first", ("--use-directory", "./data"))]
+)
+def test_a_pipeline_takes_over_a_directory_that_it_names_or_does_not_clean(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch, checkout: str, options: tuple[str, ...]
+) -> None:
+    shop.work_on("h1")
+    monkeypatch.setenv("GITHUB_WORKSPACE", str(shop.root / checkout))
+    shop.write({"data/rows": "1"})
+    shop.deploy(*options, db=["./data:/data"])
+    shop.container_writes(DATA, {"rows": "2"})
+    assert (shop.here / "data/rows").read_text() == "2"
+
+
 @pytest.mark.parametrize(
     ("option", "rows"), [("--use-directory", "real"), ("--use-volume", "trial")]
 )

@@ -272,8 +272,9 @@ def environment() -> dict[str, str]:
 
     Python may keep its bytecode: after a change each start would compile everything again.
     With the PYTHONPATH of our scripts, the programs of other releases would run this checkout's code.
+    A host is no pipeline's runner, even if the lab runs in one.
     """
-    others = ("DOCKER_", "PYTHONDONTWRITEBYTECODE", "PYTHONPATH", "SUDO_")
+    others = ("DOCKER_", "PYTHONDONTWRITEBYTECODE", "PYTHONPATH", "SUDO_", "GITHUB_WORKSPACE")
     own = {k: v for k, v in os.environ.items() if not k.startswith(others)}
     path = own.get("PATH", os.defpath)
     first = f"{ROOT / '.venv/bin'}:{DOCKER_CLIENT.parent}"

@@ -96,11 +96,16 @@ def laid_out(
             disk,
             cluster,
             facts,
-            loaded.choices,
+            replace(loaded.choices, runner_checkout=_runner_checkout()),
             is_deployed=is_deployed,
         )
         decide(layout)
     return layout
+
+
+def _runner_checkout() -> str:
+    """Return the directory of this job of GitHub Actions or GitLab; "" outside a pipeline."""
+    return os.environ.get("GITHUB_WORKSPACE") or os.environ.get("CI_PROJECT_DIR", "")
 
 
 def check_linked_files(loaded: Loaded, client: EngineClient) -> None:
