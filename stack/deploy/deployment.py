@@ -359,7 +359,7 @@ class Deployment:
         for warning in (*found.observed.other_volumes, *pruned):
             self._notify(WarningEvent(message=warning))
         self._accept_rollback(shown, lease_token, ends_rollout=True)  # the files ask for this
-        self._renew_inputs(shown, found, lease_token)
+        self._describe_files(shown, found, lease_token)
         self._name_profile_images(lease_token)
         self._client.forget_reads()  # what follows waits for changes
         if self._waiting is None:
@@ -379,14 +379,20 @@ class Deployment:
             return self._client.stack(self._wanted.name)
         return {}
 
-    def _renew_inputs(self, shown: Json, found: Comparison, lease_token: str) -> None:
-        """Store the inputs of a deployment that changes nothing, if the stack has other ones."""
+    def _describe_files(self, shown: Json, found: Comparison, lease_token: str) -> None:
+        """Tell the managers what they lack of files that change no service.
+
+        They store the inputs, and begin the default backups once they know what the files decline.
+        """
         known = remembered_in(shown)
         steps = [*found.steps, *found.removals]
         inputs = inputs_after(self._described, found.observed, steps, known)
-        if "Inputs" in shown and inputs not in (None, known):
+        if inputs is None or "Inputs" not in shown:
+            return
+        if inputs != known or shown.get("LacksDefaultBackups"):
             request: Json = {"Lease": lease_token, "Author": author()}
             request["Inputs"] = msgspec.to_builtins(inputs)
+            request["NoFailover"] = list(self._wanted.no_failover)
             with contextlib.suppress(StackError):  # another deployment, which stores its own
                 self._client.deploy_stack(self._wanted.name, request)
 

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from cluster.features.backups.rules.groups import has_default_policy
 from cluster.store.transaction import Transaction
 from stack.engine_api.deployment_inputs import MAX_INPUTS_LENGTH, DeploymentInputs
 from tests.simulation.shop_checkouts import Shop, shop
@@ -180,6 +181,26 @@ def test_an_unchanged_deployment_stores_only_another_record(shop: Shop) -> None:
     assert inputs(shop).files == ("compose.yml",)
     shop.stack(*DEPLOY)
     assert list(shop.cluster.state.revisions_of("shop")) == [revision]
+
+
+@pytest.mark.parametrize("has_record", [False, True])
+def test_an_unchanged_deployment_begins_the_default_backups(
+    shop: Shop, *, has_record: bool
+) -> None:
+    def as_the_last_release_stored(tx: Transaction) -> None:
+        for service in tx.state.services:
+            tx.update(replace(service, has_default_backups=False))
+
+    describe(shop, {"volumes": {"data": {}}}, db={"volumes": ["data:/data"]})
+    shop.stack(*DEPLOY)
+    [task] = shop.tasks("db")
+    if not has_record:
+        forget(shop)
+    shop.cluster.store.commit(as_the_last_release_stored)
+    assert not has_default_policy(shop.cluster.state, "shop_data")
+    shop.stack(*DEPLOY)
+    assert has_default_policy(shop.cluster.state, "shop_data")
+    assert [one.id for one in shop.tasks("db")] == [task.id]
 
 
 def test_a_variable_of_an_image_is_missed_before_the_next_build(shop: Shop) -> None:

@@ -40,6 +40,7 @@ from tools.workloads.real_databases import ACCOUNT, PASSWORD, PGDATA, POSTGRES_I
 HOSTS = (1, 2, 3)
 NOTES_HOST = 1
 NOTE = "first"
+NOTES_VOLUME = "shop_file-notes.db"
 DOMAIN = "shop.test"
 PREVIEW = "shop-pr-1"
 DOMAINS = (DOMAIN, f"{PREVIEW}.{DOMAIN}")
@@ -271,6 +272,7 @@ def upgrade(site: Site) -> None:
             site.type(f"{new} diff {NO_REGISTRY}")
             site.type(f"{new} deploy {NO_REGISTRY}")
             site.type(f"{new} cluster doctor")
+    wait_for("the default backup", lambda: NOTES_VOLUME in site.type(f"{new} backup ls"))
     if site.notes() != [NOTE]:
         raise LabError("the SQLite file has lost its note")
     nodes = json.loads(site.type(f"{new} node ls --format json"))

@@ -31,7 +31,8 @@ def stack_json(
     """Return a stack: its present revision, the names of its services, and its lease.
 
     `HasDrifted` is set if its services differ from the revision, and `HasUnreportedRollback` while
-    the doctor warns of a rollback. `Rollout` is the last deployment with its result.
+    the doctor warns of a rollback. `LacksDefaultBackups` is set until a deployment has told which
+    backups the files decline. `Rollout` is the last deployment with its result.
     """
     stack = state.stack_by_name(name)
     shown: dict[str, Any] = {
@@ -43,6 +44,8 @@ def stack_json(
         shown["HasDrifted"] = True
     if has_unreported_rollback(state, name):
         shown["HasUnreportedRollback"] = True
+    if not all(one.has_default_backups for one in state.services.each("stack", name)):
+        shown["LacksDefaultBackups"] = True
     if stack is not None and stack.rollout is not None:
         shown["Rollout"] = rollout_json(stack.rollout)
     if preview := preview_json(state, name):
