@@ -4,6 +4,7 @@ Only the part that needs SSH is left out; `tests/e2e/hosts/test_node_replace.py`
 """
 
 import json
+import re
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any
@@ -207,6 +208,25 @@ def test_data_without_a_backup_needs_consent_and_its_service_waits(site: Site) -
         assert f"`stack {command}`" in said
         site.stack(command)
     assert site.new.running()
+
+
+def test_data_that_stays_lost_beside_restored_data_gets_one_command(site: Site) -> None:
+    site.deploy(rows=SAVED)
+    usual = {"image": "db:1", "network_mode": "none"}
+    file = site.cluster.root / "compose.yml"
+    project = json.loads(file.read_text())
+    index = usual | {
+        "volumes": ["index:/index"],
+        "deploy": only_on("node.hostname != h1", "node.role == worker"),
+    }
+    project["services"]["search"] = index
+    project["volumes"]["index"] = {"x-stack": {"backups": 0}}
+    file.write_text(json.dumps(project))
+    site.stack(f"deploy -d --resolve-image never -c {file} shop")
+    site.lose("h2")
+    said = site.stack(f"{REPLACE} --yes", code=1)
+    assert site.runs_with_old_data("h4")
+    assert re.findall(r"`stack (volume use .*?)`", said) == ["volume use shop_index h4"]
 
 
 def test_a_volume_of_each_node_starts_empty_only_with_consent(site: Site) -> None:

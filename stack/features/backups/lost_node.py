@@ -97,7 +97,9 @@ class LostVolumes:
                 self._restore_together([name], source)
             return
         for sentence in plan["Consequences"]:
-            say(one_line(sentence))
+            # The replacement restores the rest itself, and ends with commands for what is left.
+            if sentence not in plan.get("AboutRest", ()):
+                say(one_line(sentence))
 
         def begin() -> str:
             query = {**request.query, "join": 1}

@@ -130,6 +130,7 @@ async def _shown(api: RequestContext, plan: RestorePlan) -> web.Response:
         "ReplacesData": other_volume.has_data(api.store.view(), plan),
         "PassedOver": list(plan.passed_over),
         "Consequences": restores.consequences(plan) + await restores.room.check(plan),
+        "AboutRest": list(plan.about_rest),
         "Choice": _choice_of(plan),
     }
     return json_response(shown)

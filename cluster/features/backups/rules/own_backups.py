@@ -139,7 +139,7 @@ def with_unchanged(state: ClusterState, plan: RestorePlan, stack: str) -> Restor
 def with_rest(state: ClusterState, plan: RestorePlan, now: Timestamp) -> RestorePlan:
     """Return the plan for some volumes with notes on the data of their stack that it leaves out."""
     rest = offers.about_rest(state, plan.targets, now)
-    return plan._replace(notes=[*plan.notes, *rest, *_about_peers(state, plan)])
+    return plan._replace(notes=[*plan.notes, *rest, *_about_peers(state, plan)], about_rest=rest)
 
 
 def _plan_group(

@@ -83,6 +83,7 @@ class RestorePlan(NamedTuple):
     Attributes:
         notes: sentences about their source.
         passed_over: the volumes whose newest backup is out of reach, and that get an older one.
+        about_rest: those of the notes that say what to do about their stack's other lost data.
     """
 
     parts: Sequence[RestorePart]
@@ -90,6 +91,7 @@ class RestorePlan(NamedTuple):
     options: RestoreOptions = USUAL_OPTIONS
     advises_undo: bool = True
     passed_over: Sequence[str] = ()
+    about_rest: Sequence[str] = ()
 
     @property
     def targets(self) -> dict[str, Node]:
